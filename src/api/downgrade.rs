@@ -10,7 +10,7 @@ pub enum DowngradeError {
     Undecided,
     #[error("the target is not a valid version")]
     Format,
-    #[error("the target is not the version before that of the cluster")]
+    #[error("the downgrade target must be one minor version below the cluster version")]
     Target,
     #[error("a downgrade is under way")]
     UnderWay,

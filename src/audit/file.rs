@@ -44,9 +44,9 @@ pub(super) fn open(path: &Path, rotation: &str) -> io::Result<(Box<dyn Output>, 
 
 fn lock(file: &File) -> io::Result<()> {
     match file.try_lock() {
-        Err(TryLockError::WouldBlock) => {
-            Err(io::Error::other("another process writes to it; give each process its own file"))
-        }
+        Err(TryLockError::WouldBlock) => Err(io::Error::other(
+            "another process is writing to this file; give each process its own file",
+        )),
         // Some file systems have no locks.
         Ok(()) | Err(TryLockError::Error(_)) => Ok(()),
     }
@@ -153,7 +153,7 @@ impl LogFile {
         self.file.file().sync_data()?;
         self.is_new = true;
         if let Err(error) = self.file.rotate() {
-            tracing::error!(%error, "cannot rotate the audit log; it grows beyond its size limit");
+            tracing::error!(%error, "cannot rotate the audit log; the file will grow beyond its size limit");
             self.rotation_failed = Some(Instant::now());
         }
         lock(self.file.file())

@@ -115,7 +115,7 @@ impl Verifier {
             match chain::check(line) {
                 Some((link, prev)) => self.follow(link, &prev, line, &position)?,
                 None if is_syslog && is_ended => {
-                    let hint = "a syslog daemon cuts messages above its size limit";
+                    let hint = "a syslog daemon truncates messages that exceed its size limit";
                     return Err(format!("{}; {hint}", changed(&position())));
                 }
                 None => self.note_torn(line, length, is_ended, position())?,

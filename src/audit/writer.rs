@@ -89,7 +89,10 @@ impl Writer {
             tracing::info!(seq, hash, "closed the audit log");
         } else {
             let lines = self.batch.entries.len() as u64 + self.batch.dropped + self.queue.backlog();
-            tracing::error!("max-lost-lines" = lines, "closed the audit log while it was failing");
+            tracing::error!(
+                "max-lost-lines" = lines,
+                "closed the audit log while writes to the log were still failing"
+            );
         }
     }
 

@@ -38,8 +38,8 @@ impl Recipients {
         let post_quantum = texts.iter().filter(|text| text.starts_with(POST_QUANTUM_PREFIX));
         if ![0, texts.len()].contains(&post_quantum.count()) {
             return Err(
-                "either all keys are post-quantum (age1pq1...), or none: the two kinds cannot be \
-                 mixed"
+                "post-quantum age keys (age1pq1...) and classic age keys cannot be mixed; use \
+                 only one kind"
                     .to_owned(),
             );
         }
@@ -73,7 +73,9 @@ fn recipient(text: &str) -> Result<Arc<Recipient>, String> {
     }
     if text.to_ascii_uppercase().contains("AGE-SECRET-KEY-") || secret::is_key(Path::new(""), text)
     {
-        return Err("that is a private key: give its public key, which begins with age1".to_owned());
+        return Err(
+            "the value is a private key: specify its public key, which begins with age1".to_owned()
+        );
     }
     let key = if text.starts_with(POST_QUANTUM_PREFIX) {
         text.parse::<age::pq::Recipient>().map(|key| Arc::new(key) as Arc<Recipient>)
@@ -121,10 +123,11 @@ impl<W: Write> Write for Encrypting<W> {
 
 #[derive(Debug, thiserror::Error)]
 pub enum DecryptError {
-    #[error("{object} is encrypted: give the file with its private key as --identity")]
+    #[error("{object} is encrypted: specify the private key file with --identity")]
     NoIdentity { object: String },
     #[error(
-        "{object} is encrypted to a key that is not in --identity: give the matching private key"
+        "{object} is encrypted to a key that is not in --identity: specify the matching private \
+         key"
     )]
     WrongIdentity { object: String },
     #[error("{object} is damaged: {why}")]
@@ -191,7 +194,7 @@ fn identities(path: &Path) -> Result<Vec<Box<Identity>>, String> {
     let keys = parsed.map_err(|error| error.to_string())?.into_identities();
     let keys = keys.map_err(|error| error.to_string())?;
     if keys.is_empty() {
-        return Err("it has no line that begins with AGE-SECRET-KEY-".to_owned());
+        return Err("the file has no line that begins with AGE-SECRET-KEY-".to_owned());
     }
     Ok(keys)
 }

@@ -65,26 +65,28 @@ pub enum BackupError {
     File { path: PathBuf, why: String },
     /// The Go etcd's WAL does not continue from its database.
     #[error(
-        "{data_dir}: the database reflects entry {applied} and the log ends at {last}, or begins \
-         after that entry: the member was sent a snapshot; start the Go etcd once more, stop it, \
+        "{data_dir}: the WAL (last entry {last}) does not continue from the database (entry \
+         {applied}), because the member was sent a snapshot; start the Go etcd once more, stop it, \
          and try again",
         data_dir = data_dir.display()
     )]
     LogGap { data_dir: PathBuf, applied: u64, last: u64 },
     /// The old data holds something that this release cannot interpret.
     #[error(
-        "{what}, which is not known from etcd 3.3 to 3.7 and would be lost: use a newer release \
-         of etcd in Rust"
+        "{what}, which is not part of the data format of etcd 3.3 to 3.7 and would be lost: use a \
+         newer release of etcd in Rust"
     )]
     Unknown { what: String },
     #[error("the new data directory refused a write: {0}")]
     Refused(ApplyError),
-    #[error("{one} and {other} belong to different clusters: give directories of one cluster")]
+    #[error(
+        "{one} and {other} belong to different clusters: specify directories of the same cluster"
+    )]
     DifferentClusters { one: String, other: String },
     #[error(
         "users and roles of API version 2 cannot be imported ({0}), and every client could then \
-         read and write its keys: accept that with --drop-v2-auth, or leave its keys behind too \
-         with --drop-v2"
+         read and write the v2 keys: accept that with --drop-v2-auth, or skip the v2 keys with \
+         --drop-v2"
     )]
     V2Auth(String),
     #[error(
@@ -113,9 +115,9 @@ pub enum BackupError {
     NameRequired { members: String },
     /// Whether the Go etcd has accepted a request in its WAL depends on its release.
     #[error(
-        "entry {index} of the log is not in the database yet, and {why}, so it is unknown whether it \
-         was accepted: start the Go etcd on this directory once more, with its cluster, write any \
-         key, stop it with SIGTERM, and try again"
+        "entry {index} of the log is not in the database yet, and {why}, so it is unknown whether \
+         the Go etcd accepted the request: start the Go etcd on this directory once more, with its \
+         cluster, write any key, stop it with SIGTERM, and try again"
     )]
     Undecided { index: u64, why: &'static str },
     /// The daemon cannot convert the directory in place; the text has the reason and the remedy.

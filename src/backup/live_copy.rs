@@ -33,10 +33,11 @@ pub enum CopyError {
     Storage(#[from] StorageError),
     #[error("cannot copy {}: {source}", path.display())]
     Io { path: PathBuf, source: io::Error },
-    #[error("{} is not empty; name a new directory for each backup", .0.display())]
+    #[error("{} is not empty; use a new directory for each backup", .0.display())]
     NotEmpty(PathBuf),
     #[error(
-        "no consistent copy in {MAX_ATTEMPTS} attempts: {0}; use `etcdctl snapshot save` of API version 3"
+        "could not create a consistent copy in {MAX_ATTEMPTS} attempts: {0}; use `etcdctl \
+         snapshot save` of API version 3"
     )]
     Inconsistent(String),
 }

@@ -61,7 +61,7 @@ impl ReadAt for Decrypted {
         let read = reader.seek(SeekFrom::Start(offset)).and_then(|_| reader.read_exact(buffer));
         read.map_err(|error| match error.kind() {
             io::ErrorKind::InvalidData => {
-                io::Error::other(format!("it was changed after it was encrypted ({error})"))
+                io::Error::other(format!("the file was changed after it was encrypted ({error})"))
             }
             _ => error,
         })

@@ -53,11 +53,11 @@ points! {
     SpareUnnamed "spare-unnamed" "A preallocated WAL segment is not renamed yet."
     SpareNamed "spare-named" "A preallocated WAL segment is renamed; its directory is not synced yet."
     PurgeUnremoved "purge-unremoved" "A purged segment is about to be removed."
-    PurgeRemoved "purge-removed" "A purged segment is removed, which is not durable yet."
+    PurgeRemoved "purge-removed" "A purged WAL segment has been removed, but the removal is not synced yet."
     RecoveryRewritten "recovery-rewritten" "WAL recovery: frames that may be unsynced are written again."
     RecoveryErased "recovery-erased" "WAL recovery: a torn write is erased."
-    ApplyUncommitted "apply-uncommitted" "A batch is about to be given to the state database."
-    ApplyCommitted "apply-committed" "A batch is in the state database."
+    ApplyUncommitted "apply-uncommitted" "A batch is about to be written to the state database."
+    ApplyCommitted "apply-committed" "A batch has been written to the state database."
     ApplyUnanswered "apply-unanswered" "A batch is applied, but its responses are not sent."
     CompactionUncommitted "compaction-uncommitted" "A step of a compaction is about to be committed."
     CompactionCommitted "compaction-committed" "A step of a compaction is committed."
@@ -67,10 +67,10 @@ points! {
     MergeBefore "merge-before" "Defragmentation is about to merge all tables of a keyspace."
     MergeAfter "merge-after" "Defragmentation has merged the tables of a keyspace, but not reported it."
     MembersJoint "members-joint" "A membership change is in joint consensus."
-    ChunkStored "chunk-stored" "A chunk of a snapshot is on its way to disk, and more must follow."
+    ChunkStored "chunk-stored" "A snapshot chunk is being written to disk, and more chunks will follow."
     AdoptBefore "adopt-before" "A received snapshot is durable and about to replace the state."
     AdoptSwitched "adopt-switched" "A received snapshot has replaced the state on disk, but not in memory."
-    Exchange "exchange" "A file has moved in the exchange of a Go etcd's files for ours, or back, or in a recovery."
+    Exchange "exchange" "A file has been moved during a data directory conversion, a revert or a recovery."
     V2Nodes "v2-nodes" "A converted member has committed some of the Go etcd's v2 nodes."
     CheckpointBegun "checkpoint-begun" "An index checkpoint is due."
     CheckpointPersisted "checkpoint-persisted" "The state that an index checkpoint covers is durable."
@@ -163,7 +163,7 @@ mod armed {
             die(&format!("fail point {} reached", point.name()));
         }
         if reached(&STALL, "FAIL_STALL", point) {
-            eprintln!("fail point {} reached, and nothing goes on here", point.name());
+            eprintln!("fail point {} reached; execution is blocked here", point.name());
             loop {
                 std::thread::park();
             }
@@ -176,7 +176,10 @@ mod armed {
             let text = std::env::var(variable).ok()?;
             let armed = parse(&text);
             if armed.is_none() {
-                die(&format!("{variable}={text} is not NAME:COUNT with a name of failpoint.rs"));
+                die(&format!(
+                    "{variable}={text} is not NAME:COUNT, where NAME is a fail point listed in \
+                     failpoint.rs"
+                ));
             }
             armed
         });

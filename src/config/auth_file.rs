@@ -39,7 +39,10 @@ pub fn parse(text: &str) -> Result<AuthFile, YamlError> {
     }
     for (name, line, node) in entries(users)? {
         if name == ROOT {
-            return Err(at(*line, "the user root is never changed; remove it from `users`"));
+            return Err(at(
+                *line,
+                "the user root cannot be managed in this file; remove it from `users`",
+            ));
         }
         let role = |node: &Node| match scalar(node)? {
             role if role == ROOT || file.roles.contains_key(role) => Ok(role.to_owned()),
@@ -66,7 +69,7 @@ fn permissions(
     for item in list(node)? {
         let next = permission(item, lines, warnings)?;
         if !seen.insert(keys(&next)) {
-            return Err(at(item.line, "the role names these keys twice; keep one permission"));
+            return Err(at(item.line, "the role lists these keys twice; keep one permission"));
         }
         all.push(next);
     }
@@ -89,8 +92,8 @@ fn permission(
         && scalar(node)?.contains('*')
         && lines.get(node.line.saturating_sub(1)).is_some_and(|line| line.contains('*'))
     {
-        let text =
-            "* is not a wildcard: give what precedes it as `prefix`, or write a star as \"\\x2a\"";
+        let text = "* is not a wildcard: put the text before the * in `prefix`, or write a literal * as \
+             \"\\x2a\"";
         warnings.push(at(node.line, text));
     }
     let open = Bytes::from_static(UNBOUNDED);

@@ -14,7 +14,7 @@ use etcd_lifecycle::{Contents, MemberDir};
 use etcd_storage::StorageError;
 use etcd_storage::datadir::{inspect, may_hold_data};
 
-const REMEDY: &str = "name the directory to use with --data-dir or ETCD_DATA_DIR";
+const REMEDY: &str = "specify the directory to use with --data-dir or ETCD_DATA_DIR";
 
 /// Sets the data directory to the one candidate that holds data, or else to where a new store
 /// belongs. Relative paths start at `directory`. Returns a note to log.

@@ -124,7 +124,7 @@ fn invalid_name(name: &str) -> Option<String> {
     } else if name.starts_with("export") {
         "remove `export`".to_owned()
     } else {
-        format!("a name has only letters, digits and _{}", invisible::hint(name))
+        format!("a variable name may contain only letters, digits and _{}", invisible::hint(name))
     })
 }
 

@@ -44,7 +44,7 @@ Usage:
     Run the TCP proxy that forwards connections to the members; `etcd gateway` lists the flags.
 
   etcd grpc-proxy start [flags]
-    Run the gRPC proxy, which coalesces watches and caches reads; `etcd grpc-proxy start --help` has the flags.
+    Run the gRPC proxy, which coalesces watches and caches reads; `etcd grpc-proxy start --help` lists the flags.
 
 ";
 

@@ -36,7 +36,7 @@ pub(super) struct Contents {
 pub(super) fn read(path: &str) -> Contents {
     let size = std::fs::metadata(Path::new(path)).map(|meta| meta.len()).unwrap_or_default();
     if size > MAX_FILE_BYTES {
-        let message = format!("{path}: {size} bytes are too many for a configuration file");
+        let message = format!("{path}: {size} bytes is too large for a configuration file");
         return Contents { errors: vec![message], ..Contents::default() };
     }
     match files::read(path).map(|bytes| dialect::decode(&bytes)) {

@@ -10,7 +10,7 @@ const HEAD: &str = "
 A distributed, reliable key-value store.
 
 Each flag can be given as -flag or --flag, with its value joined by = or as the next argument;
-a switch takes its value only joined. The same setting can come from a variable (--data-dir is
+a boolean flag takes a value only after =. The same setting can come from a variable (--data-dir is
 ETCD_DATA_DIR) and from the configuration file (data-dir: /var/lib/etcd). Flags override variables,
 variables override the file, and the file overrides the defaults shown here.
 ";
@@ -35,7 +35,7 @@ pub fn help() -> String {
     for gate in gates() {
         let _ = write!(out, "  {} (default {})\n{}", gate.name, gate.default, describe(gate));
     }
-    out.push_str("\nAccepted with a warning, because they change nothing here:\n");
+    out.push_str("\nThese flags have no effect, and are accepted with a warning:\n");
     for setting in settings::all().filter(|setting| setting.no_effect.is_some()) {
         let prefix = if setting.is_gate() { "feature gate " } else { "--" };
         let _ = writeln!(out, "  {prefix}{}", setting.name);

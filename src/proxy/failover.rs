@@ -87,7 +87,7 @@ async fn monitor_endpoint(upstream: &Upstream, endpoint: String) -> String {
             is_serving(client).await
         };
         if serves && state.restore() {
-            tracing::info!(endpoint, "a member that was unavailable serves again");
+            tracing::info!(endpoint, "a member that was unavailable is serving again");
         }
     }
 }

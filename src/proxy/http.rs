@@ -104,7 +104,7 @@ async fn health(State(state): State<HttpState>, method: Method) -> Response {
     match error {
         None => respond::bare_text(json!({ "health": "true", "reason": "" }).to_string()),
         Some(reason) => {
-            tracing::warn!(error = reason, "the cluster fails the health check of the proxy");
+            tracing::warn!(error = reason, "the proxy's health check of the cluster failed");
             let report = json!({ "health": "false", "reason": format!("GET ERROR:{reason}") });
             respond::text(StatusCode::SERVICE_UNAVAILABLE, report.to_string())
         }

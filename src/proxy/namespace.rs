@@ -85,8 +85,8 @@ impl Namespace {
                 }
             }),
             _ if method.keys_in() == KeysIn::Cluster => Err(Status::permission_denied(format!(
-                "{} concerns the whole cluster, and this proxy serves only a part of it \
-                 (--namespace): call a member instead",
+                "{} concerns the whole cluster, and this proxy serves only one key prefix \
+                 (--namespace): send the request directly to a member",
                 method.name()
             ))),
             _ => Ok(message),

@@ -39,8 +39,8 @@ fn broken(error: &Status) -> Status {
 fn memory_full(full: Full) -> Status {
     Refusal::Memory.report(&full);
     Status::resource_exhausted(format!(
-        "the cluster has responded, and the proxy dropped its response: {full}; \
-         send less at once and read the responses"
+        "the cluster has responded, but the proxy dropped the response: {full}; send fewer \
+         concurrent requests, and read the pending responses"
     ))
 }
 

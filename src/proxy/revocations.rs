@@ -94,8 +94,8 @@ pub(super) fn log(towards_clients: Option<&Tls>, towards_members: Option<&Tls>) 
              list, so replace the file after each revocation, unless a member updates the file"
         ),
         Some(None) => tracing::warn!(
-            "this proxy has no revocation list, so it serves revoked clients; name a current copy of \
-             the members' list with --client-crl-file"
+            "this proxy has no revocation list, so it serves revoked clients; specify a current \
+             copy of the members' revocation list with --client-crl-file"
         ),
         None if towards_members.is_some_and(|tls| tls.cert_file.is_some()) => tracing::warn!(
             "this proxy requires no client certificates, so it serves revoked clients and all \

@@ -23,7 +23,9 @@ pub(super) async fn follow_members(upstream: Arc<Upstream>, interval: Duration) 
                 continue;
             }
             Err(_) => {
-                tracing::warn!("the members were not listed within {LIST_TIMEOUT:?}");
+                tracing::warn!(
+                    "the cluster did not return its member list within {LIST_TIMEOUT:?}"
+                );
                 continue;
             }
         };

@@ -16,7 +16,8 @@ pub fn activity_out_of_range(field: &str, value: usize, allowed: &RangeInclusive
 
 pub fn too_many_viewers(max: usize) -> Status {
     let status = Status::resource_exhausted(format!(
-        "etcdserver: this member already has {max} activity streams; end another `etcdctl top`"
+        "etcdserver: this member already has {max} activity streams; stop another `etcdctl top` \
+         first"
     ));
     refused(Refusal::Tools, status)
 }

@@ -155,7 +155,8 @@ pub fn not_post(method: &str) -> Status {
 
 pub fn malformed_timeout(text: &str) -> Status {
     Status::internal(format!(
-        "malformed grpc-timeout: {text:?} is not up to eight digits and one of H, M, S, m, u, n"
+        "malformed grpc-timeout: {text:?} must be at most eight digits followed by one of H, M, \
+         S, m, u, n"
     ))
 }
 
@@ -190,7 +191,7 @@ pub fn of_body(error: &(dyn std::error::Error + 'static)) -> Status {
 
 pub fn json_too_large(limit: usize) -> Status {
     let status = Status::resource_exhausted(format!(
-        "etcdserver: the request has more than {limit} bytes, the most that is taken as JSON"
+        "etcdserver: the request has more than {limit} bytes, which is the limit for JSON requests"
     ));
     refused(Refusal::RequestSize, status)
 }
@@ -202,12 +203,12 @@ pub fn invalid_json(error: &serde_json::Error) -> Status {
 
 /// A WebSocket handshake that violates RFC 6455.
 pub fn no_websocket(rule: &str) -> Status {
-    Status::invalid_argument(format!("a request for a websocket has to {rule}"))
+    Status::invalid_argument(format!("a WebSocket request must {rule}"))
 }
 
 pub fn request_never_ends(timeout: Duration) -> Status {
     let status = Status::deadline_exceeded(format!(
-        "etcdserver: the request did not end within {} seconds",
+        "etcdserver: the request was not fully received within {} seconds",
         timeout.as_secs()
     ));
     refused(Refusal::SlowRequest, status)
@@ -215,14 +216,16 @@ pub fn request_never_ends(timeout: Duration) -> Status {
 
 pub fn request_too_slow() -> Status {
     let status = Status::deadline_exceeded(
-        "etcdserver: the client sent less than 64 KiB/s for 10 s while others waited for its requests' memory",
+        "etcdserver: the client sent less than 64 KiB/s for 10 s while other clients were waiting \
+         for request memory",
     );
     refused(Refusal::SlowRequest, status)
 }
 
 pub fn too_many_json_requests(max: u32) -> Status {
     let status = Status::resource_exhausted(format!(
-        "etcdserver: {max} requests over JSON are under way, the most that --max-concurrent-streams allows"
+        "etcdserver: {max} JSON requests are already in progress, which is the limit set by \
+         --max-concurrent-streams"
     ));
     refused(Refusal::JsonRequests, status)
 }
@@ -233,8 +236,8 @@ pub fn invalid_timeout(text: &str) -> Status {
 
 pub fn watch_response_too_large(limit: usize) -> Status {
     let status = Status::resource_exhausted(format!(
-        "grpc: trying to send message larger than max (more than {limit} bytes); \
-         let the watcher accept fragments"
+        "grpc: trying to send message larger than max (more than {limit} bytes); enable the \
+         fragment option on the watch"
     ));
     refused(Refusal::ResponseSize, status)
 }
@@ -295,7 +298,7 @@ pub fn applied_without_response(revision: i64, reason: &Status) -> Status {
 /// A connection's memory limit is reached; docs/reference/security.md lists the limits.
 pub fn memory_full(full: Full) -> Status {
     let status = Status::resource_exhausted(format!(
-        "etcdserver: {full}; send less at once and read the responses"
+        "etcdserver: {full}; send fewer concurrent requests, and read the pending responses"
     ));
     refused(Refusal::Memory, status)
 }
@@ -329,12 +332,12 @@ pub fn too_many_alarms(limit: usize) -> Status {
 }
 
 pub fn above_max(name: &str, value: usize, max: usize) -> Status {
-    Status::invalid_argument(format!("etcdserver: {name} is {value}, and may be at most {max}"))
+    Status::invalid_argument(format!("etcdserver: {name} is {value}, but may be at most {max}"))
 }
 
 pub fn too_many_walks() -> Status {
     let status = Status::resource_exhausted(
-        "etcdserver: too many calls of du or ls are waiting; try again later",
+        "etcdserver: too many `etcdctl du` or `etcdctl ls` requests are waiting; try again later",
     );
     refused(Refusal::Tools, status)
 }

@@ -160,7 +160,7 @@ impl Checks {
             // A full member leads only while no other has space. Reads and deletions must reach one.
             let is_last = is_pod && self.backend.node.status().is_leader;
             let is_full = self.backend.lacks_disk_space() && !is_last;
-            let full = is_full.then_some("writes are refused until there is space");
+            let full = is_full.then_some("writes are refused until space is freed");
             let is_closed = is_pod && *self.backend.health.borrow() == Health::NotServing;
             let closed = is_closed.then_some("this pod is starting or stopping; see its log");
             let damage = self.backend.damage();

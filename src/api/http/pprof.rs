@@ -62,7 +62,7 @@ async fn cpu(query: Pairs) -> Response {
         let limit = LONGEST.as_secs();
         return refused(
             StatusCode::BAD_REQUEST,
-            format!("a profile takes at most {limit} seconds"),
+            format!("the profile duration must be at most {limit} seconds"),
         );
     }
     match profile::cpu(duration).await {
@@ -84,7 +84,9 @@ async fn cpu(query: Pairs) -> Response {
 async fn other(Path(name): Path<String>) -> Response {
     match name.as_str() {
         "heap" | "goroutine" | "threadcreate" | "block" | "mutex" | "allocs" | "trace" => {
-            let text = format!("{name} describes a Go runtime, which this server does not have");
+            let text = format!(
+                "the {name} profile is not available, because this server has no Go runtime"
+            );
             refused(StatusCode::NOT_IMPLEMENTED, text)
         }
         _ => refused(StatusCode::NOT_FOUND, String::from("Unknown profile")),

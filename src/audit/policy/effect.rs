@@ -28,8 +28,8 @@ pub(super) fn check(rules: &[Rule]) -> Result<Vec<YamlError>, YamlError> {
             }
             warnings.push(error(rule.line, &text));
         } else if !records(&rules[index..]) && !is_general {
-            let text = "no later rule records what this rule skips; move this rule above the rules with \
-                 `record: true`";
+            let text = "this rule excludes only requests that no later rule would record; move this rule \
+                 above the rules with `record: true`";
             warnings.push(error(rule.line, text));
         }
     }

@@ -68,7 +68,7 @@ impl Policy {
             _ => &[],
         };
         if rules.is_empty() {
-            return Err(error(root.line, "expected the one key `rules`, with a list of rules"));
+            return Err(error(root.line, "expected a single key, `rules`, with a list of rules"));
         }
         let rules = rules.iter().map(Rule::parse).collect::<Result<Vec<_>, _>>()?;
         let warnings = [effect::check(&rules)?, yaml::typos::find(text)].concat();
@@ -187,7 +187,10 @@ fn kind(name: &str, line: usize) -> Result<Kind, YamlError> {
 /// `*` stands for everybody.
 fn users(names: &[&str], line: usize) -> Result<Vec<String>, YamlError> {
     if let Some(name) = names.iter().find(|name| **name != "*" && name.contains('*')) {
-        let text = format!("the user {name:?} is a pattern; list the names, or \"*\" for all");
+        let text = format!(
+            "the user {name:?} is a pattern, which is not supported; list the names, or \"*\" for \
+             all"
+        );
         return Err(error(line, &text));
     }
     let is_all = names.contains(&"*");
@@ -200,7 +203,10 @@ fn prefix(text: &str, line: usize) -> Result<KeyRange, YamlError> {
     if start.contains('*') {
         return Err(error(
             line,
-            &format!("the prefix {text:?} is a pattern; end it at its first *"),
+            &format!(
+                "the prefix {text:?} is a pattern, which is not supported; use only the text \
+                 before the first *"
+            ),
         ));
     }
     Ok(KeyRange::prefix(Bytes::copy_from_slice(start.as_bytes())))

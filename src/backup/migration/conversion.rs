@@ -218,7 +218,7 @@ impl Plan {
             return Err(BackupError::NotConvertible(format!(
                 "`etcdutl revert` has put the keys of API version 2 into the Go etcd's own v2 \
                  store, and the keys below {prefix} would replace them: remove \
-                 --experimental-enable-v2v3; what is below {prefix} stays as keys of version 3"
+                 --experimental-enable-v2v3; the keys below {prefix} remain available as v3 keys"
             )));
         }
         Ok(Self { identity, is_sole, v2, v2_prefix, max_request_bytes: settings.max_request_bytes })
@@ -273,8 +273,8 @@ fn v2_of(source: &Source) -> Result<V2Content, BackupError> {
 pub fn check_v2(v2: &V2Content) -> Result<V2Summary, BackupError> {
     if v2.auth.enabled {
         return Err(BackupError::NotConvertible(format!(
-            "API version 2 has no authentication here ({}), so every client could read and write its \
-             keys: to accept that, run `ETCDCTL_API=2 etcdctl auth disable` on the Go etcd",
+            "API version 2 has no authentication here ({}), so every client could read and write \
+             the v2 keys: to accept that, run `ETCDCTL_API=2 etcdctl auth disable` on the Go etcd",
             v2.auth
         )));
     }
@@ -301,8 +301,9 @@ pub fn check_room(data_dir: &Path, needed: u64) -> Result<(), BackupError> {
         return Ok(());
     }
     Err(BackupError::NotConvertible(format!(
-        "the disk has {} MiB free, and the conversion needs {} MiB beside the reserve of up to 256 \
-         MiB that a member keeps free: free some space, or move to another disk with `etcdutl import`",
+        "the disk has {} MiB free, and the conversion needs {} MiB in addition to the reserve of \
+         up to 256 MiB that a member keeps free: free some space, or move to another disk with \
+         `etcdutl import`",
         space.free() >> 20,
         needed.div_ceil(1 << 20)
     )))

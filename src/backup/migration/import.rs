@@ -185,7 +185,8 @@ fn with_advice(error: BackupError) -> BackupError {
     let BackupError::State(StateError::Incomplete(why)) = error else { return error };
     BackupError::NotConvertible(format!(
         "{why}: if `etcdctl migrate` has written this database, run `etcdctl compaction REVISION` \
-         with the current revision on the Go etcd, and try again; otherwise it is damaged"
+         with the current revision on the Go etcd, and try again; otherwise the database is \
+         damaged"
     ))
 }
 

@@ -121,7 +121,7 @@ pub(super) fn check_grants(reader: &Reader, tail: &[Translated]) -> Result<(), B
         let Some((name, granted)) = entry.grant() else { continue };
         let before = || stored.role(name).map(|it| it.key_permission.clone()).unwrap_or_default();
         if auth::grant(roles.entry(name).or_insert_with(before), granted) {
-            let why = "it grants a role the same keys again, and may not be committed";
+            let why = "the entry grants a role the same keys again, and might not be committed";
             return Err(BackupError::Undecided { index: entry.index, why });
         }
     }
@@ -143,7 +143,7 @@ pub(super) fn replay(
             && reader.authorize(&caller, Demand::Txn(whole)).is_err()
             && reader.authorize(&caller, Demand::Txn(&checked)).is_ok()
         {
-            let why = "its user has the permissions for it only up to etcd 3.5.27";
+            let why = "the user's permissions allow the request only up to etcd 3.5.27";
             return Err(BackupError::Undecided { index: first.index, why });
         }
         let role = batch.first().and_then(|first| first.role_with_repeated_range(reader));
@@ -158,7 +158,7 @@ pub(super) fn replay(
         for (entry, outcomes) in batch.iter().zip(machine.apply(ours.collect())?) {
             let mut results = outcomes.into_iter().flatten().map(|outcome| outcome.result);
             if results.any(|result| matches!(result, Err(ApplyError::PrefixQuota))) {
-                let why = "it exceeds a stored limit, which the Go etcd does not enforce";
+                let why = "the request exceeds a stored limit, which the Go etcd does not enforce";
                 return Err(BackupError::Undecided { index: entry.index, why });
             }
         }

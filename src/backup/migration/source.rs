@@ -128,9 +128,9 @@ impl Source {
         match listed.iter().find(|id| **id != self.log.member && !removed.contains(id)) {
             None => Ok(()),
             Some(other) => Err(BackupError::NotConvertible(format!(
-                "its files disagree on whether {other} is a member: if this member is the only one, \
-                 start it once with --force-new-cluster; otherwise remove it from its cluster, and \
-                 add it again with an empty data directory"
+                "the files in the data directory disagree on whether {other} is a member: if this \
+                 member is the only one, start it once with --force-new-cluster; otherwise remove \
+                 it from its cluster, and add it again with an empty data directory"
             ))),
         }
     }
@@ -202,7 +202,8 @@ impl Source {
 fn of_backup(error: &BackupError) -> BackupError {
     BackupError::NotConvertible(format!(
         "{error}; if `etcdctl backup` or `etcdutl backup` created this directory, start the Go \
-         etcd on it once with --force-new-cluster, stop it, and try again; if its cluster still \
-         runs, remove this member there instead, and add it again with an empty data directory"
+         etcd on it once with --force-new-cluster, stop it, and try again; if the cluster is still \
+         running, remove this member from the cluster instead, and add it again with an empty data \
+         directory"
     ))
 }

@@ -51,9 +51,9 @@ pub fn check_in(directory: &Path, flag: &str, value: &str) -> Result<(), String>
     }
     let option = if flag == AUTH_TOKEN { "priv-key of " } else { "" };
     Err(format!(
-        "{option}--{flag} takes the path of a file, but the value is not one and is not shown, \
-         as it may be a key: write the key to a file that only its owner can read, and give \
-         that path"
+        "{option}--{flag} takes the path of a file, but the value is not a path (and is not \
+         shown, as it may be a key): write the key to a file that only its owner can read, and \
+         specify that file's path"
     ))
 }
 

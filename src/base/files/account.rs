@@ -79,8 +79,8 @@ impl Account {
         match self.chmod_command(path) {
             Some(command) => format!("run `{command}`"),
             None => format!(
-                "check where {} leads, because a link owned by one user points to another user's \
-                 file, and give the real path of the file",
+                "check the target of {} and specify the file's real path, because a link owned by \
+                 one user points to another user's file",
                 path.display()
             ),
         }

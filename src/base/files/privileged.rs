@@ -22,8 +22,8 @@ use super::Resolved;
 use super::control::{NOBODY, TRUSTED, check_only_roots, is_trusted};
 use super::resolved::RootsLinks;
 
-const MIXED_OWNERS: &str = "Give all directories of the store or archive to that user (chown -R), or \
-                            move them where only root can write";
+const MIXED_OWNERS: &str = "Make that user the owner of all directories of the store or archive (chown -R), or move the \
+     directories to a place where only root can write";
 const NO_CAPABILITIES: &str = "Run the command as that user, or with CAP_SETUID, CAP_SETGID and \
                                CAP_DAC_READ_SEARCH";
 
@@ -177,8 +177,9 @@ pub fn check_listable(dir: &Path) -> io::Result<()> {
     let is_limited = is_roots_command() && uid != 0 && !can_read_all();
     if is_limited && fs::read_dir(dir).is_err_and(|it| it.kind() == ErrorKind::PermissionDenied) {
         return Err(io::Error::other(format!(
-            "root writes the target as its owner, the user with ID {uid}, who cannot read this. Run \
-             the command with CAP_DAC_READ_SEARCH; or stop that user's processes and set {TRUSTED}={uid}"
+            "the command has switched from root to the owner of the destination, the user with ID \
+             {uid}, who cannot read this directory. Run the command with CAP_DAC_READ_SEARCH; or \
+             stop that user's processes and set {TRUSTED}={uid}"
         )));
     }
     Ok(())

@@ -180,8 +180,8 @@ fn check(links: &[Link], passed: &[Metadata], target: &Metadata) -> io::Result<(
     for Link { path, user, depth } in links.iter().rev() {
         if !user.may_link(passed.get(*depth..).unwrap_or_default(), target) {
             return Err(io::Error::other(format!(
-                "{} is a link that the user with ID {} controls, and its target does not belong to \
-                 that user; remove the link, or name the target itself",
+                "{} is a link that the user with ID {} controls, and its target does not belong \
+                 to that user; remove the link, or specify the target's path directly",
                 path.display(),
                 user.uid
             )));
@@ -189,7 +189,9 @@ fn check(links: &[Link], passed: &[Metadata], target: &Metadata) -> io::Result<(
     }
     // Opening a named pipe would block for as long as its owner likes.
     if !target.is_file() && !target.is_dir() && User::of(target).is_some() {
-        return Err(io::Error::other("it is neither a regular file nor a directory; remove it"));
+        return Err(io::Error::other(
+            "the path is neither a regular file nor a directory; remove it",
+        ));
     }
     Ok(())
 }

@@ -74,7 +74,7 @@ pub fn configure(setting: Option<u64>, role: Role) {
         "memory-limit" = limit.bytes,
         source = limit.source.name(),
         shares = listed.join(" "),
-        "sized caches and budgets by the memory limit"
+        "derived the cache and buffer sizes from the memory limit"
     );
     if let Some(warning) = warning(setting, *limit, system::limit(Path::new("/"))) {
         tracing::warn!("{warning}");

@@ -169,7 +169,7 @@ impl DiskWatch {
             *slow = Some(Slow { took, until: now + REMEMBERED });
         } else if slow.is_some_and(|slow| slow.until <= now) {
             *slow = None;
-            tracing::info!("the disk keeps up with the election timeout again");
+            tracing::info!("disk syncs are faster than the election timeout again");
         }
         metrics.slow.set(i64::from(slow.is_some()));
         begins

@@ -121,8 +121,8 @@ impl Renewal<'_> {
     fn obstacle(&self, reason: &Reason) -> Option<&'static str> {
         match (self.signer, reason) {
             (Signer::Local { .. }, Reason::Revoked) if !self.force => Some(
-                "--force issues a new certificate with a new key; use it only for the \
-                     rightful owner",
+                "--force issues a new certificate with a new key; use --force only if the holder \
+                 of the revoked certificate should regain access",
             ),
             (Signer::Remote { .. }, Reason::Revoked | Reason::OtherKey) => Some(
                 "run `etcd cert token create` on a machine that has the CA keys, and then `etcd \
@@ -168,7 +168,7 @@ fn check_not_outdated(
         && retired.iter().any(|ca| info.is_signed_by(ca))
     {
         return Err(IssuerError::Later(
-            "the CAs were replaced during the renewal, so it must be repeated".to_owned(),
+            "the CAs were replaced during the renewal, so the renewal must be repeated".to_owned(),
         ));
     }
     Ok(())

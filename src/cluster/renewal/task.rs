@@ -24,9 +24,8 @@ const MIN_BACKOFF: Duration = Duration::from_secs(1);
 const BACKOFF: Backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
 
 /// Logged when a freshly renewed certificate is already due again.
-const IN_VAIN: &str = "the renewed certificate is already due for renewal; compare the clocks \
-    of this machine and the issuer's, and put the CA that signed it first in the trusted CA \
-    files";
+const IN_VAIN: &str = "the renewed certificate is already due for renewal; compare the clocks of this machine and \
+     the certificate issuer, and list the signing CA first in the trusted CA files";
 
 /// A certificate and key, and the issuer that renews them.
 struct Renewer {

@@ -90,7 +90,7 @@ pub async fn reach(
 }
 
 async fn reach_one(member: &Member, dialer: Dialer<'_>) -> Result<Option<ListedCluster>, Failure> {
-    let mut failure = Failure::silence("it has no valid peer URL".to_owned());
+    let mut failure = Failure::silence("the member has no valid peer URL".to_owned());
     for url in urls(member) {
         match probe::members_within(&url, dialer, TIMEOUT).await {
             Ok(cluster) => return Ok(is_go_etcd(&url, dialer).await.then_some(cluster)),

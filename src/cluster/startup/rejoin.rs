@@ -110,7 +110,7 @@ pub async fn repair(
     on_wait: fn(&str),
 ) -> Result<Vec<String>, RejoinError> {
     let dialer = Dialer::for_member(config, credentials);
-    let promotion = |id| format!("Member {id} is promoted to a voter once it has caught up.");
+    let promotion = |id| format!("Member {id} will be promoted to a voter once it has caught up.");
     match repair {
         Repair::Nothing | Repair::Expected { .. } | Repair::Unchecked(_) => Ok(Vec::new()),
         Repair::Move { contact, id, peer_urls } => {

@@ -88,8 +88,8 @@ impl Api {
         let variable = |name: &str| std::env::var(format!("KUBERNETES_SERVICE_{name}")).ok();
         let port = variable("PORT").and_then(|port| port.parse().ok());
         let (host, port) = variable("HOST").zip(port).ok_or(
-            "--statefulset works only in a pod: KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT \
-             do not name the Kubernetes API",
+            "--statefulset works only in a pod: KUBERNETES_SERVICE_HOST and \
+             KUBERNETES_SERVICE_PORT do not contain the address of the Kubernetes API",
         )?;
         let service_account_dir = config.statefulset.service_account_dir.clone();
         let namespace = read(&service_account_dir, "namespace")?;
@@ -215,7 +215,9 @@ impl Api {
     ) -> Result<(StatusCode, Vec<u8>), String> {
         if Instant::now() < *self.not_before.lock() {
             return Err(
-                "not sent, because the server has requested a pause with Retry-After".to_owned()
+                "the request was not sent, because the Kubernetes API server has requested a \
+                 pause with Retry-After"
+                    .to_owned(),
             );
         }
         let trusted_ca_file = Some(self.service_account_dir.join("ca.crt"));

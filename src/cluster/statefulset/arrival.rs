@@ -168,7 +168,7 @@ impl Pod {
             if let Ok(Some(Recovery::Survivor(name))) =
                 Record::read(self).await.map(|it| it.recovery())
             {
-                return format!("a recovery from {name} is requested, so this pod restarts");
+                return format!("a recovery from {name} is requested, so this pod is restarting");
             }
         }
     }

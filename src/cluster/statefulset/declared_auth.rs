@@ -73,8 +73,8 @@ impl Pod {
         let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok()).map(Zeroizing::new);
         text.filter(|text| is_password(text)).ok_or_else(|| {
             format!(
-                "the Secret {name} has no password under the key {key}; write one there, in UTF-8 \
-                 and with at most {MAX_PASSWORD_BYTES} bytes"
+                "the Secret {name} has no password under the key {key}; store a password under \
+                 that key, in UTF-8 and with at most {MAX_PASSWORD_BYTES} bytes"
             )
         })
     }

@@ -20,8 +20,9 @@ impl Pod {
         while let Err(reason) =
             self.try_to_depart(node, &mut rounds_without_quorum, &mut replicas).await
         {
-            quiet
-                .log(|_| tracing::warn!(reason, "this pod keeps serving until it can stop safely"));
+            quiet.log(|_| {
+                tracing::warn!(reason, "this pod will keep serving until it can stop safely")
+            });
             sleep(RETRY).await;
         }
     }

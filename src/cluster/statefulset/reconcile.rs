@@ -65,12 +65,13 @@ impl Pod {
                 return Ok(());
             }
             Err(format!(
-                "this member has the lineage {own}, and the ConfigMap {name} records {recorded}"
+                "this member's data has the cluster lineage {own}, but the ConfigMap {name} \
+                 records {recorded}"
             ))
         };
         tokio::select! {
             biased;
-            () = node.removed() => Err("this member was removed, so its pod restarts".to_owned()),
+            () = node.removed() => Err("this member was removed, so its pod is restarting".to_owned()),
             checked = check => checked,
         }
     }
@@ -118,7 +119,7 @@ impl Pod {
         let name = record::name(self);
         format!(
             "the ConfigMap {name} requests a recovery or records a different cluster lineage, so \
-             this member restarts"
+             this member is restarting"
         )
     }
 
@@ -166,7 +167,7 @@ impl Pod {
         tracing::warn!(
             "log-term" = term,
             "log-index" = index,
-            "this pod has its data, and the cluster has no quorum. Start the pods that are down. \
+            "this pod has its data, but the cluster has no quorum. Start the pods that are down. \
              If a majority of the volumes is lost, restore a backup, or continue with the data of \
              the pod that has the highest log-term, then log-index; to choose this pod, run {}",
             record::recover_command(self, self.name())
@@ -196,7 +197,7 @@ pub(super) async fn remove(node: &Node, member: &Member, replicas: u32) -> Resul
     let id = member.id;
     let urls = member.peer_urls.join(",");
     let removed = node.changes().change(Change::Remove(id)).await;
-    removed.map_err(|error| format!("the member at {urls} is not removed yet: {error}"))?;
+    removed.map_err(|error| format!("cannot remove the member at {urls} yet: {error}"))?;
     tracing::info!("removed-member-id" = %id, urls, replicas, "removed a member to scale down");
     Ok(())
 }

@@ -219,7 +219,8 @@ impl Record {
             tracing::error!(
                 "recover-from" = survivor,
                 pods = pods.join(","),
-                "the request for a recovery names no pod, and was withdrawn. To name a pod, run {}",
+                "the recovery request did not specify a pod of this StatefulSet, and was \
+                 withdrawn. To choose a pod, run {}",
                 recover_command(pod, "POD")
             );
         }

@@ -19,8 +19,8 @@ pub(super) fn describe(pod: &Pod, wait: &PodWait, facts: &Facts) -> String {
             .to_owned(),
         PodWait::Unrecorded { own: own @ History::Named(_), pods: others } => format!(
             "the ConfigMap {} records no cluster lineage, and {} may have newer data than this \
-             pod: start those pods, or set replicas back. If this pod has missed no recovery and \
-             no restore, run {}",
+             pod: start those pods, or scale the StatefulSet back up. If this pod has missed no \
+             recovery and no restore, run {}",
             record::name(pod),
             pods(pod, others.iter().copied()),
             record::record_command(pod, *own)
@@ -34,7 +34,7 @@ pub(super) fn describe(pod: &Pod, wait: &PodWait, facts: &Facts) -> String {
              withdraw the request with {withdraw}"
         ),
         PodWait::SurvivorIsEmpty => format!(
-            "a recovery from this pod is requested, but this pod has no data: name another pod \
+            "a recovery from this pod is requested, but this pod has no data: choose another pod \
              with {}, or withdraw the request with {withdraw}",
             recover_command(pod, "POD")
         ),
@@ -43,14 +43,14 @@ pub(super) fn describe(pod: &Pod, wait: &PodWait, facts: &Facts) -> String {
         }
         PodWait::RestoreNotWritten(id) => format!(
             "the restore {id} has not written a store to {} yet; see the log of its Job, or \
-             withdraw the request to continue with the present data",
+             withdraw the request to continue with the existing data",
             restored_dir(&pod.config, id).display()
         ),
         PodWait::StillRuns(url) => {
-            format!("a recovery begins once the member at {url} has stopped")
+            format!("the recovery will begin once the member at {url} has stopped")
         }
         PodWait::NoQuorumOfRecorded { recorded, own } => format!(
-            "this pod's store has the lineage {own}, and no quorum runs with the lineage \
+            "this pod's store has the lineage {own}, but no quorum is running with the lineage \
              {recorded} that the ConfigMap {} records: start the other pods; if this pod has the \
              right data, run {go_on_here}",
             record::name(pod)
@@ -79,8 +79,8 @@ fn for_cas(pod: &Pod, wait: &CaWait, record: &ClusterRecord) -> String {
         }
         CaWait::NewerCopy(others) => format!(
             "the Secret {secret} is empty, and {} may have newer CAs than this pod: start those \
-             pods, or set replicas back. If the CAs were not changed while this pod was down, run \
-             {}",
+             pods, or scale the StatefulSet back up. If the CAs were not changed while this pod \
+             was down, run {}",
             pods(pod, others.iter().copied()),
             record::refill_command(pod)
         ),
@@ -124,18 +124,18 @@ fn not_yet_empty(pod: &Pod, record: &ClusterRecord) -> String {
         return "the first pod will bootstrap the cluster; see its log".to_owned();
     }
     format!(
-        "the first pod bootstraps the cluster once every pod has started and has found its volume \
-         empty; still waiting for: {unknown}"
+        "the first pod will bootstrap the cluster once every pod has started and has found its \
+         volume empty; still waiting for: {unknown}"
     )
 }
 
 fn unmounted(pod: &Pod, record: &ClusterRecord) -> Option<String> {
     if let Some(advice) = unreadable_claims(record).filter(|_| record.history.is_none()) {
-        return Some(format!("this pod has no data and does not bootstrap a cluster. {advice}"));
+        return Some(format!("this pod has no data and will not bootstrap a cluster. {advice}"));
     }
     let needed = record.unmounted.last()? + 1;
     Some(format!(
-        "this pod has no data and does not bootstrap a cluster, since the PVCs of {} may have \
+        "this pod has no data and will not bootstrap a cluster, since the PVCs of {} may have \
          data. Set replicas back to their earlier number, at most {needed}. If those PVCs are \
          leftovers, restore a backup, or delete the PVCs",
         pods(pod, record.unmounted.iter().copied())
@@ -184,7 +184,7 @@ fn explain(pod: &Pod, obstacle: &Obstacle, facts: &Facts) -> String {
         _ => String::new(),
     };
     format!(
-        "this pod has no data and does not bootstrap a cluster, since the cluster exists and has \
+        "this pod has no data and will not bootstrap a cluster, since the cluster exists and has \
          no quorum. Start the pods that are down. If a majority of the volumes is lost: \
          {remedy}{cause}"
     )

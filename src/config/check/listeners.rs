@@ -72,8 +72,8 @@ fn plaintext_anywhere(stack: &Stack, config: &Config, found: &mut Diagnostics) {
     ] {
         for url in urls.iter().filter(open).filter(|url| !url.is_local()) {
             found.warn(format!(
-                "--{flag} has {url}: whoever reaches it can {may}, unencrypted; use https, and \
-                 --require-tls to enforce it"
+                "--{flag} has {url}: anyone who can reach this URL can {may}, unencrypted; use \
+                 https, and --require-tls to enforce it"
             ));
         }
     }

@@ -32,7 +32,7 @@ pub(super) fn check(stack: &Stack, config: &Config, found: &mut Diagnostics) {
     }
     if Cluster::is_explicit(stack) || config.cluster.discovery != Discovery::Static {
         found.error(
-            "--statefulset finds the members itself; remove --initial-cluster and discovery",
+            "--statefulset finds the members itself; remove --initial-cluster and discovery flags",
         );
     }
     if config.cluster.force_new {
@@ -56,9 +56,9 @@ fn certificates(config: &Config, found: &mut Diagnostics) {
         && files.len() != 5 + usize::from(config.client_tls.verifies_callers())
     {
         found.error(
-            "--statefulset-ca-secret needs different files to write to: --cert-file, --key-file, \
-             --peer-cert-file, --peer-key-file, --peer-trusted-ca-file and, with --client-cert-auth, \
-             --trusted-ca-file",
+            "--statefulset-ca-secret needs a different file path in each of these flags: \
+             --cert-file, --key-file, --peer-cert-file, --peer-key-file, --peer-trusted-ca-file \
+             and, with --client-cert-auth, --trusted-ca-file",
         );
     }
     let issues = !set.client_secrets.is_empty()

@@ -37,7 +37,10 @@ impl FileKey {
                     "make this process's user the owner of the key file"
                 }
                 (_, KeySource::Credential(_)) => "check the name in the unit's LoadCredential=",
-                _ => "name an existing key; `etcdutl encryption keygen FILE` creates a new key",
+                _ => {
+                    "specify an existing key file; `etcdutl encryption keygen FILE` creates a new \
+                     key"
+                }
             };
             format!("cannot read the master key ({error}): {advice}")
         })?;
@@ -45,8 +48,8 @@ impl FileKey {
         let key = STANDARD.decode(encoded).map(Zeroizing::new).ok();
         let key = key.filter(|key| key.len() == KEY_BYTES).ok_or_else(|| {
             format!(
-                "it is not a master key: expected {KEY_BYTES} bytes in base64, as `etcdutl encryption \
-                 keygen FILE` writes them"
+                "the file is not a master key: expected {KEY_BYTES} bytes in base64, as `etcdutl \
+                 encryption keygen FILE` writes them"
             )
         })?;
         let cipher = Cipher::new(&key).map_err(|error| error.to_string())?;

@@ -160,10 +160,13 @@ impl KeyService {
                 )
             }
             Code::ResourceExhausted => {
-                format!("throttles {method} ({why}): try again later, or raise its quota")
+                format!("is throttling {method} ({why}): try again later, or raise its quota")
             }
             Code::Unimplemented => format!("has no method {method}: use a plugin for KMS v2"),
-            _ => format!("refused {method} ({why}): check that it has the key and may use it"),
+            _ => format!(
+                "refused {method} ({why}): check that the plugin has the key and is allowed to \
+                 use the key"
+            ),
         })
     }
 

@@ -41,7 +41,7 @@ fn credential(name: &str) -> Result<PathBuf, String> {
         Some(dir) => Ok(PathBuf::from(dir).join(name)),
         None => Err(format!(
             "$CREDENTIALS_DIRECTORY is not set: add LoadCredential={name}:FILE to the unit, which \
-             needs systemd 247 or later, or give the path of the key file"
+             needs systemd 247 or later, or specify the path of the key file"
         )),
     }
 }

@@ -104,13 +104,15 @@ fn validate_jwt(jwt: Jwt) -> Result<Jwt, String> {
     if method.starts_with("HS") {
         return match jwt.private_key {
             Some(_) => Ok(jwt),
-            None => Err(format!("priv-key: {method} needs the file of the secret, got none")),
+            None => {
+                Err(format!("priv-key: {method} needs the path of a file that contains the secret"))
+            }
         };
     }
     match (&jwt.public_key, &jwt.private_key) {
         (None, None) => Err(format!(
-            "{method} needs the file of a key: priv-key to sign, pub-key to \
-                                     verify alone; got neither"
+            "{method} needs a key file: set priv-key to sign tokens, or pub-key to only verify \
+             tokens"
         )),
         _ => Ok(jwt),
     }
@@ -169,8 +171,11 @@ mod tests {
             ("jwt,priv-key=a", "sign-method: expected one of RS256, RS384"),
             ("jwt,priv-key=a,sign-method=ES512", "ES512 needs the curve P-521"),
             ("jwt,priv-key=a,sign-method=none", "sign-method: expected one of"),
-            ("jwt,sign-method=RS256", "RS256 needs the file of a key"),
-            ("jwt,pub-key=a,sign-method=HS256", "HS256 needs the file of the secret"),
+            ("jwt,sign-method=RS256", "RS256 needs a key file"),
+            (
+                "jwt,pub-key=a,sign-method=HS256",
+                "HS256 needs the path of a file that contains the secret",
+            ),
             ("jwt,priv-key=a,sign-method=RS256,ttl=soon", "got \"soon\""),
             ("jwt,priv-key=a,sign-method=RS256,ttl=-1s", "got \"-1s\""),
         ] {

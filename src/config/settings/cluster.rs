@@ -39,8 +39,8 @@ settings! {
         /// the leader.
         pub pre_vote: bool = Bool("pre-vote", "true");
         /// Start an election without waiting for the election timeout if a quorum of members find
-        /// that the leader has closed their connections and refuses new connections. Disable this
-        /// if members connect through a proxy that may restart.
+        /// that the leader has closed their connections and refuses new connections. Disable early
+        /// elections if members connect through a proxy that may restart.
         pub early_election: bool = Bool("early-election", "true");
         /// Force a new one-member cluster from this member's data. Use this only when the quorum is
         /// permanently lost.

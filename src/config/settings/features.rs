@@ -26,10 +26,11 @@ settings! {
     pub struct Features in Other {
         /// Disable fsync. Unsafe: a power failure loses acknowledged writes.
         pub unsafe_no_fsync: bool = Bool("unsafe-no-fsync", "false");
-        /// Replicate the remaining TTL of leases, so that a new leader does not renew them in full.
+        /// Replicate the remaining TTL of leases, so that a new leader does not reset leases to
+        /// their full TTL.
         pub lease_checkpoint: bool = AlphaGate("LeaseCheckpoint", "false")
             .aliases(&["experimental-enable-lease-checkpoint"]);
-        /// Keep the replicated TTL across restarts; needs LeaseCheckpoint.
+        /// Keep the remaining TTL of leases across restarts; needs LeaseCheckpoint.
         pub lease_checkpoint_persist: bool = AlphaGate("LeaseCheckpointPersist", "false")
             .aliases(&["experimental-enable-lease-checkpoint-persist"])
             .no_effect("lease checkpoints always survive a restart in etcd in Rust")

@@ -80,8 +80,8 @@ pub(crate) fn warnings(stack: &Stack, directory: Option<&Path>) -> Vec<String> {
             || read(&new).zip(read(&old)).is_some_and(|(new, old)| new.contains(old.trim()));
         if !old.is_empty() && old != new && !is_included() {
             warnings.push(format!(
-                "only the CAs of --{} are trusted, and etcd 3.3 also trusted those in {old}: append \
-                 that file to {new}",
+                "only the CAs of --{} are trusted, but etcd 3.3 also trusted the CAs in {old}: \
+                 append that file to {new}",
                 successor.name
             ));
         }

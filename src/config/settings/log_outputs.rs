@@ -27,7 +27,9 @@ pub(super) fn output(text: &str) -> Result<String, String> {
         return error("write a file URL as file:///PATH, without a host");
     }
     if path.contains(['?', '#']) {
-        return error("a file URL has neither query nor fragment; write ? as %3F and # as %23");
+        return error(
+            "a file URL must not have a query or a fragment; write ? as %3F and # as %23",
+        );
     }
     percent_decode(path).map_or_else(|| error("invalid URL escape; write % as %25"), Ok)
 }

@@ -63,7 +63,8 @@ settings! {
         /// Client URLs of this member to advertise to clients and members; host names are allowed.
         pub advertise_client_urls: Vec<Url> = Urls("advertise-client-urls", "http://localhost:2379")
             .under(Topic::Clustering) as ADVERTISE_CLIENT_URLS;
-        /// Peer URLs of this member to advertise to other members; they determine its member ID.
+        /// Peer URLs of this member to advertise to other members; the member ID is derived from
+        /// these URLs.
         pub initial_advertise_peer_urls: Vec<Url> =
             Urls("initial-advertise-peer-urls", "http://localhost:2380")
             .under(Topic::Clustering) as ADVERTISE_PEER_URLS;
@@ -91,17 +92,17 @@ settings! {
         /// Time to wait for the response to a ping before disconnecting the client. 0 selects the
         /// defaults for both this flag and --grpc-keepalive-interval.
         pub grpc_keepalive_timeout: Duration = Time("grpc-keepalive-timeout", "20s");
-        /// Set SO_REUSEPORT on listeners, which allows a port that is already in use.
+        /// Set SO_REUSEPORT on listeners, so that etcd can bind a port that is already in use.
         pub socket_reuse_port: bool = Bool("socket-reuse-port", "false")
             .file_keys(&["socket-options.reuse-port", "SocketOpts.ReusePort"]);
-        /// Set SO_REUSEADDR on listeners, which allows an address in TIME_WAIT.
+        /// Set SO_REUSEADDR on listeners, so that etcd can bind an address in TIME_WAIT.
         pub socket_reuse_address: bool = Bool("socket-reuse-address", "false")
             .file_keys(&["socket-options.reuse-address", "SocketOpts.ReuseAddress"]);
         /// Number of committed entries that triggers a snapshot. etcd also takes a snapshot after
         /// 64 MiB of entries.
         pub snapshot_count: u64 = Uint("snapshot-count", "100000");
-        /// Log entries kept after a snapshot for slow followers to catch up, at most 32 MiB of
-        /// them.
+        /// Log entries kept after a snapshot for slow followers to catch up, limited to 32 MiB in
+        /// total.
         pub snapshot_catchup_entries: u64 = Uint("snapshot-catchup-entries", "5000")
             .file_keys(&[
                 "snapshot-catchup-entries",
@@ -111,10 +112,11 @@ settings! {
             .aliases(&["experimental-snapshot-catchup-entries"]);
         /// Heartbeat interval in milliseconds.
         pub heartbeat_interval: Duration = Millis("heartbeat-interval", "100");
-        /// Milliseconds without a heartbeat until an election; at least five heartbeat intervals.
+        /// Time in milliseconds that a follower waits for a heartbeat before starting an election.
+        /// Must be at least five heartbeat intervals.
         pub election_timeout: Duration = Millis("election-timeout", "1000");
-        /// The etcd version that the server reports to clients, in metrics and in --version. It
-        /// does not change what is accepted, stored or sent to other members.
+        /// The etcd version that the server reports to clients, in metrics and in --version. This
+        /// setting does not affect the API, the stored data or the peer protocol.
         pub emulated_version: Level = Text("emulated-version", "3.7")
             .one_of(&["3.5", "3.7"]).under(Topic::Other)
             => |minor| Ok(Level::parse(&minor).unwrap_or_default());
@@ -131,7 +133,7 @@ settings! {
             PositiveTime("watch-progress-notify-interval", "10m0s")
             .aliases(&["experimental-watch-progress-notify-interval"]).under(Topic::Other);
         /// Origins that browsers may call from (CORS); * allows all. If unset, a member that was
-        /// converted from etcd 3.3 allows none.
+        /// converted from etcd 3.3 allows no origins.
         pub cors: Vec<String> = Origins("cors", "*").under(Topic::Security) as CORS;
         /// Acceptable host names of plaintext HTTP requests; * or empty allows all.
         pub host_whitelist: Vec<String> =

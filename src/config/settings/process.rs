@@ -10,7 +10,7 @@ use crate::value::{Bool, Text};
 settings! {
     /// Settings that control how the rest of the configuration is loaded.
     pub(crate) struct General in Other {
-        /// Path to the configuration file; variables and flags override it.
+        /// Path to the configuration file; environment variables and flags override the file.
         config_file: String = Text("config-file", "").file_keys(&[]) as CONFIG_FILE;
         /// Print the version and exit.
         version: bool = Bool("version", "false").file_keys(&[]) as VERSION;
@@ -21,7 +21,7 @@ settings! {
         /// certificates, certificate authentication, and https URLs on localhost. If you set this
         /// as a flag or variable, etcd also reads any etcd.conf.yml next to the directory.
         pub(super) pki_dir: Option<PathBuf> = Text("pki-dir", "").under(Topic::Security) as PKI_DIR;
-        /// The stage of the removal of API version 2.
+        /// Deprecation stage of the v2 API.
         v2_deprecation: String = Text("v2-deprecation", "not-yet")
             .one_of(&[
                 "not-yet", "write-only", "write-only-skip-check", "write-only-drop-data", "gone",
@@ -34,8 +34,9 @@ settings! {
     /// Restrictions that limit what an attacker gains from controlling the process.
     #[derive(Copy)]
     pub struct Hardening in Security {
-        /// Disable core dumps, ptrace and new privileges. Where the kernel has Landlock, also forbid
-        /// running programs and writing outside the server's directories. Turn it off to debug.
+        /// Disable core dumps, ptrace and new privileges. Where the kernel has Landlock, also
+        /// forbid running programs and writing outside the server's directories. Disable this
+        /// setting to attach a debugger.
         pub on: bool = Bool("harden-process", "true");
         /// Lock the process's memory in RAM, so that it is never swapped; freed memory is then not
         /// returned to the system. Needs an unlimited RLIMIT_MEMLOCK (LimitMEMLOCK=infinity in the

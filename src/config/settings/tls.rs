@@ -45,8 +45,8 @@ settings! {
         client_key_file: Option<PathBuf> = Text("client-key-file", "")
             .file_keys(&["client-transport-security.client-key-file"])
             .no_effect(NEVER_DIALS_ITSELF);
-        /// Serve clients with a generated, self-signed certificate if none is given. It encrypts
-        /// but does not authenticate.
+        /// Serve clients with a generated, self-signed certificate if none is given. Such a
+        /// certificate encrypts traffic but does not authenticate the server.
         auto: bool = Bool("auto-tls", "false")
             .file_keys(&["client-transport-security.auto-tls"]) as AUTO;
     }
@@ -147,7 +147,7 @@ settings! {
         /// Minimum TLS version: TLS1.2 or TLS1.3.
         min: TlsVersion = Text("tls-min-version", "TLS1.2") as MIN_VERSION
             => |text| parse_version(&text).map(Option::unwrap_or_default);
-        /// Maximum TLS version: TLS1.2 or TLS1.3; empty is the newest.
+        /// Maximum TLS version: TLS1.2 or TLS1.3; defaults to the newest supported version.
         max: Option<TlsVersion> = Text("tls-max-version", "") => |text| parse_version(&text);
         /// Allowed TLS 1.2 cipher suites by their IANA names; empty allows all that are supported.
         cipher_suites: Vec<&'static str> = List("cipher-suites", "") as CIPHER_SUITES

@@ -52,8 +52,8 @@ impl Scalar<'_> {
         // A text of comma-separated items may be wrapped.
         let squeezed = self.value.replace(", ", ",");
         let is_folded = !self.line.contains(self.value) && squeezed.contains([' ', '\n']);
-        let text = "several items are read as one text: add the missing dash or comma, or put the \
-                    text in straight quotes";
+        let text = "several list items are being read as a single string: add the missing dash or comma, \
+             or put the text in straight quotes";
         (self.is_plain && (is_folded || squeezed.contains(" /"))).then(|| text.to_owned())
     }
 }

@@ -22,7 +22,7 @@ use etcd_net::client::Options;
 use etcd_net::transport::{BindOptions, Limits, bind};
 use etcd_pki::certs::CertificateInfo;
 
-const GROUP_HELP: &str = "Serves clients in front of a cluster
+const GROUP_HELP: &str = "Runs a gRPC proxy that forwards client requests to a cluster
 
 Usage:
   etcd grpc-proxy [command]
@@ -33,7 +33,7 @@ Available Commands:
 Flags:
   -h, --help   show this help
 
-`etcd grpc-proxy start --help` has the flags.
+`etcd grpc-proxy start --help` lists the flags.
 ";
 /// How long each stage of the gRPC proxy's shutdown waits for its tasks to stop.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -56,7 +56,9 @@ pub fn run(words: &[OsString]) -> Result<Signal, Exit> {
             Ok(_) => help_exit(GROUP_HELP.to_owned()),
             Err(error) => usage_error(
                 &error,
-                GROUP_HELP.trim_start_matches("Serves clients in front of a cluster\n\n"),
+                GROUP_HELP.trim_start_matches(
+                    "Runs a gRPC proxy that forwards client requests to a cluster\n\n",
+                ),
             ),
         });
     };

@@ -24,7 +24,7 @@ pub(super) fn warnings(
         let variables = [format!("ETCD_{name}"), format!("ETCD_GRPC_PROXY_{name}")];
         warnings.extend(variables.iter().filter(|variable| is_set(variable)).map(|variable| {
             format!(
-                "{variable} changes nothing: the proxy reads no environment variables; give --{}",
+                "{variable} changes nothing: the proxy reads no environment variables; use --{}",
                 flag.name
             )
         }));

@@ -56,7 +56,7 @@ async fn only_the_private_key_opens_an_encrypted_archive() {
     }
     archive.succeeds(&["verify", "--identity=other.key,second.key"]);
     for (flags, message) in [
-        (&[][..], "give the file with its private key as --identity"),
+        (&[][..], "specify the private key file with --identity"),
         (&["--identity=other.key"], "encrypted to a key that is not in"),
         (&["--identity=absent.key"], "absent.key"),
     ] {

@@ -119,7 +119,7 @@ fn in_the_dropping_mode_requests_go_on_and_lines_wait_for_the_disk() {
     assert_eq!(verify(&log)["lines"], 3);
     fs::write(&rules, "write audit.log 28\n").unwrap();
     stop(&mut server);
-    server.process.wait_line("the loss", |it| it.contains("while it was failing").then_some(()));
+    server.process.wait_line("the loss", |it| it.contains("were still failing").then_some(()));
 }
 
 #[test]

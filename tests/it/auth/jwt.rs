@@ -212,7 +212,7 @@ fn what_cannot_be_signed_with_does_not_start() {
         (bogus, "expected simple, jwt or nothing, got \\\"bogus\\\""),
         (option(dir.path(), "ES512", BOTH), "ES512 needs the curve P-521"),
         (option(dir.path(), "RS256", BOTH), "jwt.key: expected an RSA key"),
-        (option(dir.path(), "RS256", &[]), "RS256 needs the file of a key"),
+        (option(dir.path(), "RS256", &[]), "RS256 needs a key file"),
     ] {
         let home = TempDir::new().unwrap();
         let mut command = Kind::Ours.daemon(home.path(), "http", ALONE);

@@ -184,13 +184,13 @@ fn a_faulty_file_is_refused_with_its_line_before_any_change() {
         ("users:\n  a: [b]".to_owned(), ":2: unknown role \"b\""),
         ("users:\n  a: root".to_owned(), ":2: expected a list"),
         ("users:\n  a: []\n  a: []".to_owned(), ":3: "),
-        ("users:\n  root: []".to_owned(), ":2: the user root is never changed"),
+        ("users:\n  root: []".to_owned(), ":2: the user root cannot be managed"),
         ("users: {}\nroles: {root: []}".to_owned(), ":2: the role root is built in"),
         (role("{prefix: a}"), ":3: `access` must be"),
         (role("{prefix: null, access: read}"), ":3: expected a string"),
         (role("{key: '', access: read}"), ":3: a permission needs either"),
         (role("{key: a, prefix: a, access: read}"), ":3: a permission needs either"),
-        (role("{key: a, access: read}, {key: a, access: write}"), ":3: the role names these keys"),
+        (role("{key: a, access: read}, {key: a, access: write}"), ":3: the role lists these keys"),
     ] {
         let ended = caller.apply(&text);
         assert!(ended.code == Some(128) && ended.stderr.contains(expected), "{text}: {ended:?}");

@@ -83,7 +83,7 @@ fn a_conflicting_registration_is_removed_by_the_printed_command() {
 #[test]
 fn a_missing_or_bad_size_is_fixed_by_the_printed_command() {
     let service = service();
-    for (value, before) in [("", "there will be: "), ("value=0", "set it: ")] {
+    for (value, before) in [("", "set the number of members: "), ("value=0", "set it: ")] {
         let directory = format!("/v2/keys/discovery/t{}", value.len());
         if !value.is_empty() {
             send_form(service.address(), "PUT", &format!("{directory}/_config/size"), value);

@@ -60,7 +60,10 @@ fn the_close_frame_gives_the_reason() {
     let mut socket = open(&server, "/v3/kv/put");
     socket.send("A".repeat(8 * MIB + 1));
     let end = socket.end().unwrap();
-    assert_eq!((end.code, &*end.reason), (CloseCode::Size, "a message has at most 8388608 bytes"));
+    assert_eq!(
+        (end.code, &*end.reason),
+        (CloseCode::Size, "a message must be at most 8388608 bytes")
+    );
     // A frame that is not masked, which browsers never send.
     let mut socket = open(&server, "/v3/watch");
     socket.stream().write_all(b"\x81\x02{}").unwrap();

@@ -67,7 +67,7 @@ fn what_cannot_be_read_or_carried_is_refused_before_the_freeze() {
     for _ in 0..1001 {
         send(&old.address, "PUT", "k", "value=1");
     }
-    assert_says(&follow(&[]).refusal(), "name all of them with --v2-hidden");
+    assert_says(&follow(&[]).refusal(), "list the hidden keys with --v2-hidden");
     assert_says(&follow(&["--v2-hidden=/_typo"]).refusal(), "\"/_typo\", which the old cluster");
     guard(&old.address);
     let hidden = "--v2-hidden=/dir/_hidden";

@@ -169,7 +169,7 @@ fn roots_link_to_its_own_directory_leads_to_a_store_but_to_no_key() {
     ));
     for flag in ["--encryption-key lib/link/key", "--wal-dir lib/link/wal"] {
         let said = err(&host.run(&format!("{RESTORE} lib/new {flag}")));
-        assert!(said.contains("name the target itself"), "{flag}: {said}");
+        assert!(said.contains("specify the target's path directly"), "{flag}: {said}");
     }
     assert_eq!(host.succeed("find vault ! -uid 0"), "");
 }

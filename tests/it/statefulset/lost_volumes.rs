@@ -114,7 +114,7 @@ async fn a_recovery_from_a_pod_that_does_not_exist_stops_no_member() {
     // A pod beyond the replicas is refused too, also without a quorum.
     set.kill([1]);
     set.api.patch(RECORD, &[("recover-from", Some("etcd-2"))]);
-    set.logs(0, &["\"error\"", "names no pod", "etcd-2", "etcd-0,etcd-1"]).await;
+    set.logs(0, &["\"error\"", "did not specify a pod", "etcd-2", "etcd-0,etcd-1"]).await;
     assert_eq!(set.api.get(RECORD, "recover-from"), None);
     set.create([1]);
     set.write(1, "served").await;

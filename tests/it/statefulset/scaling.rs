@@ -58,7 +58,7 @@ async fn a_surplus_pod_that_waits_for_its_removal_lets_no_needed_voter_stop() {
     set.write(2, "before").await;
     set.api.state().replicas = 2;
     set.kubelet.terminate(2);
-    set.logs(2, &["keeps serving until it can stop safely", "is not removed yet"]).await;
+    set.logs(2, &["keep serving until it can stop safely", "cannot remove the member at"]).await;
     set.kubelet.terminate(1);
-    set.logs(1, &["keeps serving until it can stop safely", "no quorum without this member"]).await;
+    set.logs(1, &["keep serving until it can stop safely", "no quorum without this member"]).await;
 }

@@ -136,7 +136,8 @@ impl Client {
         };
         if self.has_keys {
             let trust = backend.attachments.trust().unwrap_or_else(|error| {
-                tracing::warn!(%error, "the snapshot lacks the CA certificates and revocations");
+                tracing::warn!(%error, "cannot attach the CA certificates and revocations; sending the snapshot \
+                     without them");
                 None
             });
             export.attach(&backend.attachments.with_policy(trust, &backend.registry));

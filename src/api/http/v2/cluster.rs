@@ -71,7 +71,7 @@ async fn machines(State(backend): Node) -> String {
 
 /// `/v2/auth` is not served: v2 users have no equivalent in the v3 store.
 async fn auth() -> Response {
-    let why = "users of API version 2 are not served; use those of version 3: etcdctl user --help";
+    let why = "the v2 auth API is not supported; manage users with the v3 API: etcdctl user --help";
     let mut response = respond::json_line(&json!({ "message": why }));
     *response.status_mut() = StatusCode::NOT_IMPLEMENTED;
     response

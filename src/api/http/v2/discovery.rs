@@ -286,7 +286,12 @@ async fn member(
     }
     match has_room(&service.store, top, name) {
         Ok(true) => {}
-        Ok(false) => return Err(refusal(StatusCode::FORBIDDEN, "the cluster has all its members")),
+        Ok(false) => {
+            return Err(refusal(
+                StatusCode::FORBIDDEN,
+                "all members of this cluster are already registered",
+            ));
+        }
         Err(error) => return Err(refused(&service.store, &error)),
     }
     let (head, body) = request.into_parts();

@@ -10,14 +10,14 @@ pub(super) fn check_path(store: &Store, path: &Path) -> Result<(), V2Error> {
     let levels = path.depth();
     let max_levels = store.backend.settings.max_txn_ops;
     if levels > max_levels {
-        let cause = format!("the path has {levels} levels, and --max-txn-ops allows {max_levels}");
+        let cause = format!("the path has {levels} levels, but --max-txn-ops allows {max_levels}");
         return Err(exceeded(Refusal::TxnOps, cause));
     }
     let bytes = path.key_bytes_with_ancestors();
     let max_bytes = store.backend.settings.max_request_bytes;
     if bytes > max_bytes {
         let cause = format!(
-            "the path and the paths of its directories have {bytes} bytes, and \
+            "the path and the paths of its parent directories total {bytes} bytes, but \
              --max-request-bytes allows {max_bytes}"
         );
         return Err(exceeded(Refusal::RequestSize, cause));

@@ -37,8 +37,8 @@ pub(super) async fn read_form(
     }
     let reserved = account.reserve(Purpose::Request, bytes).await;
     let form = timeout(FORM_TIMEOUT, Form::read(request)).await;
-    let form =
-        form.map_err(|_| V2Error::new(Code::InvalidForm, "the form did not arrive in time"))?;
+    let form = form
+        .map_err(|_| V2Error::new(Code::InvalidForm, "the request body did not arrive in time"))?;
     Ok((form?, Some(reserved)))
 }
 

@@ -26,17 +26,17 @@ impl Metrics {
         Self {
             reads: by_action(
                 "etcd_debugging_store_reads_total",
-                "Reads of API version 2 at this member.",
+                "The total number of v2 API reads on this member.",
                 &READS,
             ),
             writes: by_action(
                 "etcd_debugging_store_writes_total",
-                "Writes of API version 2 at this member.",
+                "The total number of v2 API writes on this member.",
                 &WRITES,
             ),
             watch_requests: registry.counter(
                 "etcd_debugging_store_watch_requests_total",
-                "Watches of API version 2 that were started.",
+                "The total number of v2 API watches started.",
             ),
             watchers: registry
                 .gauge("etcd_debugging_store_watchers", "Open watches of API version 2."),

@@ -168,7 +168,7 @@ impl Store {
         };
         let Some(revision) = due.filter(|_| members.all_understand(TRIM_V2_LEVEL)) else { return };
         if let Err(error) = self.backend.proposer.propose(Op::TrimV2(TrimV2 { revision })).await {
-            tracing::debug!(%error, revision, "failed to trim the history of API version 2");
+            tracing::debug!(%error, revision, "failed to trim the v2 event history");
         }
     }
 
@@ -198,7 +198,7 @@ impl Store {
         if let Err(error) = self.propose(request).await {
             tracing::debug!(
                 fault = ?error,
-                "failed to revoke a lease of API version 2; it will expire"
+                "failed to revoke the lease of a v2 key; the lease will expire by itself"
             );
         }
     }

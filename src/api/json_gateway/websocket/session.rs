@@ -117,7 +117,7 @@ impl Session {
     fn close_for(&self, error: &Error) -> CloseFrame {
         match error {
             Error::Capacity(_) => {
-                let reason = format!("a message has at most {} bytes", self.limit);
+                let reason = format!("a message must be at most {} bytes", self.limit);
                 Refusal::RequestSize.report(&reason);
                 CloseFrame { code: CloseCode::Size, reason: reason.into() }
             }

@@ -67,7 +67,7 @@ impl V2Tree {
         let mut tree = Self { index, is_used, ..Self::new() };
         let mut unread: Vec<SavedNode> = root.children.unwrap_or_default().into_values().collect();
         if let Some(node) = unread.iter().find(|it| ![CLUSTER, KEYS, AUTH].contains(&&*it.path)) {
-            return Err(format!("its store of API version 2 has the unknown part {:?}", node.path));
+            return Err(format!("the v2 store has the unknown part {:?}", node.path));
         }
         while let Some(saved) = unread.pop() {
             let node = V2Node {

@@ -9,22 +9,23 @@ pub enum FollowError {
     #[error(transparent)]
     Backup(#[from] BackupError),
     #[error(
-        "cannot read API version 2 of the old cluster: {0}; name its members' HTTP URLs with \
-         --v2-endpoints, or leave its keys behind with --drop-v2"
+        "cannot read API version 2 of the old cluster: {0}; specify the members' HTTP URLs with \
+         --v2-endpoints, or skip the v2 keys with --drop-v2"
     )]
     V2Request(String),
     #[error(
         "the old cluster requires authentication for API version 2, whose users cannot be \
-         imported: give its root user with --v2-user and accept their loss with --drop-v2-auth, \
-         or leave its keys behind too with --drop-v2"
+         imported: specify the v2 root user with --v2-user and discard the v2 users with \
+         --drop-v2-auth, or skip the v2 keys with --drop-v2"
     )]
     V2Unauthorized,
     #[error(
-        "the old cluster does not list hidden keys of API version 2, whose names begin with `_`: name all of them with \
-         --v2-hidden=PATH,PATH or say that there are none with --v2-hidden=; `etcdutl import` finds them by itself"
+        "the old cluster does not list hidden keys of API version 2, whose names begin with `_`: \
+         list the hidden keys with --v2-hidden=PATH,PATH, or pass an empty --v2-hidden= if there \
+         are none; `etcdutl import` finds hidden keys automatically"
     )]
     V2HiddenUnknown,
-    #[error("--v2-hidden names {path:?}, which the old cluster does not have")]
+    #[error("--v2-hidden lists {path:?}, which the old cluster does not have")]
     V2HiddenNotFound { path: String },
     /// Writing or reading the spool file of watch events failed.
     #[error(
@@ -37,8 +38,8 @@ pub enum FollowError {
     Corrupt,
     /// The old cluster compacted revisions that the watch had not delivered yet.
     #[error(
-        "the old cluster has compacted revision {compacted}, and changes were read up to {read}: \
-         start the migration again"
+        "the old cluster has compacted revision {compacted}, but the migration has read changes \
+         only up to {read}: start the migration again"
     )]
     Overtaken { compacted: i64, read: i64 },
     #[error(

@@ -77,7 +77,7 @@ impl Announcement {
                 if status.code() == Code::DataLoss => {}
             Err(error @ FollowError::Backup(BackupError::Rpc { .. })) => {
                 (retry.warn)(&format!(
-                    "{error}; `etcdctl freeze` cannot check this follow process"
+                    "{error}; `etcdctl freeze` will not be able to check on this running migration"
                 ));
             }
             result => return result,

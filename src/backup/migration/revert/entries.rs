@@ -54,7 +54,7 @@ pub(super) fn apply(
     let trimmed = copy.reader.v2_trimmed();
     let outcomes = copy.machine.apply(vec![entry])?.into_iter().flatten().flatten();
     if copy.reader.v2_trimmed() != trimmed {
-        return Err(RevertError::Unsettled("a trim of the history of API version 2"));
+        return Err(RevertError::Unsettled("a request to trim the v2 event history"));
     }
     let mut encoded = Vec::new();
     for (request, outcome) in requests.into_iter().zip(outcomes) {

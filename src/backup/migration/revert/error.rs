@@ -11,12 +11,12 @@ use etcd_consensus::ConsensusError;
 use etcd_state::StateError;
 use etcd_storage::StorageError;
 
-const REPLACE: &str = "if the other members already run the Go etcd, remove this member there and \
-                       add it again with an empty data directory";
+const REPLACE: &str = "if the other members already run the Go etcd, remove this member from their cluster and add \
+     it again with an empty data directory";
 
 #[derive(Debug, thiserror::Error)]
 pub enum RevertError {
-    #[error("{} holds no log: give the member's --wal-dir", wal.display())]
+    #[error("{} holds no log: specify the member's --wal-dir", wal.display())]
     NoLog { wal: PathBuf },
     #[error(
         "the disk of {} has {} free, and the next step needs {}: free some space; nothing was changed",
@@ -41,8 +41,8 @@ pub enum RevertError {
     )]
     NeverServed,
     #[error(
-        "entry {0} of the log has no index in the log of the Go etcd, and nothing was changed: \
-         save a snapshot, and restore it with the Go etcd's etcdutl"
+        "entry {0} of the log cannot be mapped to an index in the Go etcd's log, and nothing was \
+         changed: save a snapshot, and restore it with the Go etcd's etcdutl"
     )]
     NoIndex(u64),
     #[error(transparent)]

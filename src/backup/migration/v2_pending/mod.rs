@@ -90,7 +90,10 @@ impl V2Pending {
         let checked =
             checked.filter(|it| !it.data.is_empty() && it.crc == crc32c::crc32c(&it.data));
         let pending = checked.and_then(|it| Self::decode(it.data).ok());
-        let why = "its checksum is wrong; delete it once the other members serve".to_owned();
+        let why =
+            "the file's checksum is wrong; delete the file once the other members are serving \
+             clients"
+                .to_owned();
         pending.map(Some).ok_or(BackupError::File { path, why })
     }
 

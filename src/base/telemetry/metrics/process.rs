@@ -115,28 +115,31 @@ impl Kernel {
         let counter = Counter::new::<&str, &str>;
         let kernel = Self {
             processor: counter("process_cpu_seconds_total", "Processor time spent, in seconds.")?,
-            begin: gauge("process_start_time_seconds", "Start of the process, Unix seconds.")?,
+            begin: gauge(
+                "process_start_time_seconds",
+                "Start time of the process, in seconds since the Unix epoch.",
+            )?,
             resident: gauge("process_resident_memory_bytes", "Memory in use.")?,
             address_space: gauge("process_virtual_memory_bytes", "Address space in use.")?,
             address_space_limit: gauge(
                 "process_virtual_memory_max_bytes",
-                "Address space this process may use.",
+                "Maximum virtual memory of this process, in bytes.",
             )?,
             files: [
                 gauge("process_open_fds", "Files this process has open.")?,
                 gauge("os_fd_used", "Files this process has open.")?,
             ],
             file_limits: [
-                gauge("process_max_fds", "Files this process may have open.")?,
-                gauge("os_fd_limit", "Files this process may have open.")?,
+                gauge("process_max_fds", "Maximum number of open file descriptors.")?,
+                gauge("os_fd_limit", "Maximum number of open file descriptors.")?,
             ],
             received: counter(
                 "process_network_receive_bytes_total",
-                "Bytes received over the network, of the whole network namespace.",
+                "Bytes received by all processes in this network namespace.",
             )?,
             sent: counter(
                 "process_network_transmit_bytes_total",
-                "Bytes sent over the network, of the whole network namespace.",
+                "Bytes sent by all processes in this network namespace.",
             )?,
         };
         kernel.begin.set(begin());

@@ -46,7 +46,7 @@ impl CertificateInfo {
             }
         }
         if found.is_empty() {
-            let detail = "it holds no PEM certificate (-----BEGIN CERTIFICATE-----)";
+            let detail = "the file holds no PEM certificate (-----BEGIN CERTIFICATE-----)";
             return Err(to_error(detail.to_owned()));
         }
         Ok(found)

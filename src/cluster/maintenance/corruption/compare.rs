@@ -253,7 +253,8 @@ fn comparable(ours: &AppliedHash, response: &AppliedHashAnswer) -> Result<u64, S
         let theirs = response.since;
         let ours = ours.since;
         return Err(format!(
-            "the peer's hash begins after entry {theirs}, this member's after {ours}"
+            "the hashes cannot be compared: the peer's hash begins after entry {theirs}, but this \
+             member's hash begins after entry {ours}"
         ));
     }
     Ok(response.hash)
@@ -267,13 +268,17 @@ fn comparable_keys(ours: &Hash, response: &KvHashAnswer) -> Result<u64, String> 
     if response.compacted != ours.compacted {
         let theirs = response.compacted;
         let ours = ours.compacted;
-        return Err(format!("the peer is compacted at revision {theirs}, this member at {ours}"));
+        return Err(format!(
+            "the peer is compacted at revision {theirs}, but this member is compacted at revision \
+             {ours}"
+        ));
     }
     if response.v2_trimmed != ours.v2_trimmed {
         let theirs = response.v2_trimmed;
         let ours = ours.v2_trimmed;
         return Err(format!(
-            "the peer's v2 history begins at revision {theirs}, this member's at {ours}"
+            "the peer's v2 history begins at revision {theirs}, but this member's v2 history \
+             begins at revision {ours}"
         ));
     }
     Ok(u64::from(response.hash))

@@ -15,15 +15,15 @@ use etcd_config::{ClusterState, Config, Discovery};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DiscoveryError {
     /// The discovery service has no size key for this cluster; holds the command that creates it.
-    #[error("discovery: size key not found: say how many members there will be: {0}")]
+    #[error("discovery: size key not found: set the number of members: {0}")]
     NoSize(String),
     #[error(
         "discovery: size key is bad: {text:?} is not a valid number of members; set it: {command}"
     )]
     BadSize { text: String, command: String },
     #[error(
-        "discovery: cluster is full: all {size} members are registered; join them with etcdctl \
-         member add, or use a new token for a new cluster"
+        "discovery: cluster is full: all {size} members are registered; add this member with \
+         etcdctl member add, or use a new token for a new cluster"
     )]
     Full {
         size: usize,
@@ -68,7 +68,8 @@ pub enum DiscoveryError {
     #[error("invalid proxy address {0}; write --discovery-proxy=http://HOST:PORT")]
     Proxy(String),
     #[error(
-        "cannot find local etcd member {0:?} in SRV records: no target is one of --initial-advertise-peer-urls"
+        "cannot find local etcd member {0:?} in SRV records: no SRV target matches \
+         --initial-advertise-peer-urls"
     )]
     NotInRecords(String),
     /// The SRV records list this member only with the other URL scheme.

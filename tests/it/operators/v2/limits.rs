@@ -14,7 +14,7 @@ fn a_v2_write_beyond_a_limit_is_refused_before_it_can_fill_the_quota() {
     let wide = format!("/{}{}", "w".repeat(40_000), "/a".repeat(100));
     let large = format!("value={}", "v".repeat(100_000));
     for (method, path, form, cause) in [
-        ("PUT", "/a".repeat(20_000), "ttl=60", "20000 levels, and --max-txn-ops allows 128"),
+        ("PUT", "/a".repeat(20_000), "ttl=60", "20000 levels, but --max-txn-ops allows 128"),
         ("POST", deepest.clone(), "value=1", "129 levels"),
         ("PUT", wide, "value=1", "--max-request-bytes allows 100000"),
         ("PUT", "/k".to_owned(), large.as_str(), "request is too large"),
