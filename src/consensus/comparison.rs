@@ -46,8 +46,9 @@ pub(super) struct Comparison {
 
 impl Comparison {
     pub(super) fn new(registry: &Registry) -> Self {
-        let same = "Other members that the last comparison has found to hold the same data.";
-        let differing = "Other members that hold different data than this member.";
+        let same =
+            "Number of other members whose data matched this member's data in the last comparison.";
+        let differing = "Number of other members whose data differs from this member's data.";
         Self {
             dissent: watch::Sender::new(Dissent::None),
             same: registry.gauge("etcd_rs_peers_with_same_data", same),

@@ -23,11 +23,13 @@ pub enum ProposeError {
     #[error("the request was proposed but not applied in time")]
     Timeout,
     /// Like [`Self::Timeout`], for a request that began shortly before a new leader was elected.
-    #[error("the request was proposed but not applied in time, possibly as a leader failed")]
+    #[error("the request was proposed but not applied in time, possibly because a leader failed")]
     TimeoutLeaderFail,
     /// Like [`Self::Timeout`], for a request during which this member lost its connection to the
     /// leader or, as the leader, to a quorum.
-    #[error("the request was proposed but not applied in time, possibly as a connection was lost")]
+    #[error(
+        "the request was proposed but not applied in time, possibly because a connection was lost"
+    )]
     TimeoutConnectionLost,
     /// The request was applied, but reached this member inside a snapshot, which holds no outcomes.
     #[error(
@@ -48,7 +50,7 @@ pub enum ReadError {
     /// A quorum did not confirm the leader in time, or the read index was not applied in time.
     #[error("the read was not confirmed by a quorum in time")]
     Timeout,
-    #[error("the leader changed while the read waited")]
+    #[error("the leader changed while the read was waiting")]
     LeaderChanged,
     #[error("the member is stopping")]
     Stopped,
@@ -102,12 +104,12 @@ pub enum ConsensusError {
     Log(#[source] io::Error),
     /// The state has applied entries beyond the end of the log, so the end of the log was lost.
     #[error(
-        "the state has applied entry {applied} but the log ends at {last}: \
+        "the state database has applied entry {applied} but the log ends at {last}: \
          the newest log file is missing, or this log belongs to another store; check --wal-dir; otherwise, {REPAIR}"
     )]
     LogBehindState { applied: u64, last: u64 },
     #[error(
-        "the state has applied entries up to {applied} but the log holds none before {purged}: \
+        "the state database has applied entries up to {applied} but the log holds none before {purged}: \
          the state database was damaged; {REPAIR}"
     )]
     StateBehindLog { applied: u64, purged: u64 },

@@ -69,13 +69,13 @@ impl Metrics {
             ),
             not_promoted: registry.counter_vec(
                 "etcd_server_learner_promote_failures",
-                "Learners that this leader did not promote.",
+                "Number of learner promotions that failed while this member was the leader.",
                 &["Reason"],
             ),
             peers: PeerMetrics::new(registry),
             installing: registry.gauge(
                 "etcd_server_snapshot_apply_in_progress_total",
-                "1 while a snapshot from the leader is applied.",
+                "1 while a snapshot from the leader is being applied.",
             ),
             pending: registry
                 .gauge("etcd_server_proposals_pending", "Proposals that are still pending."),

@@ -47,7 +47,7 @@ pub struct RecoveryPlan {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Objection {
-    #[error("the cluster was already recovered, and {0} is a member of it")]
+    #[error("the cluster was already recovered, and {0} is a member of the recovered cluster")]
     Recovered(String),
     #[error(
         "a quorum still serves, and {0} is part of that cluster; run `etcdctl doctor` to see what \
@@ -64,13 +64,15 @@ pub enum Objection {
          without a backup on its machine"
     )]
     Newer { name: String, revision: i64 },
-    #[error("{0} runs an earlier release or hangs, so its data cannot be compared")]
+    #[error(
+        "{0} is running an earlier release or is not responding, so its data cannot be compared"
+    )]
     Uncompared(String),
     #[error(
-        "{0} has data and is not among the backup's members, so the backup may be of another cluster"
+        "{0} has data and is not among the backup's members, so the backup may belong to another cluster"
     )]
     Unrelated(String),
-    #[error("the backup is of a cluster to which no key had been written yet")]
+    #[error("the backup was taken when no key had been written to its cluster yet")]
     Empty,
     #[error("a member may still be running, but rejected the request ({0})")]
     Refuses(String),

@@ -99,7 +99,7 @@ pub enum JoinError {
     )]
     LostData(Identity),
     /// The cluster version is outside the range that this release's peer protocol supports.
-    #[error("incompatible with current running cluster: it works at version {0}")]
+    #[error("incompatible with current running cluster: the cluster version is {0}")]
     Version(String),
     #[error(
         "the member at {0} runs the Go etcd, whose peer protocol etcd in Rust does not speak: \
@@ -197,7 +197,7 @@ pub enum Obstacle {
     )]
     NeededForQuorum { command: String },
     #[error(
-        "this member is to become a standby, and the other voters have no quorum without this \
+        "this member cannot become a standby, because the other voters have no quorum without this \
          member: add \
          voters first, or start the voters that are down"
     )]

@@ -169,20 +169,22 @@ impl fmt::Display for Step {
         let reason = match self {
             Self::Resume(_) | Self::OpenStore => "the data directory holds a store",
             Self::ForceNew => {
-                "--force-new-cluster is set, and this store is a copy or no majority serves \
-                 without this member"
+                "--force-new-cluster is set, and this store is a copy or the other members are not serving as a majority"
             }
             Self::Bootstrap { .. } => {
-                "there is no data, this member is in the initial cluster, and no peer reports \
+                "this member has no data and is in the initial cluster, and no peer reports \
                  that it has served"
             }
             Self::Join { member, url, .. } => {
-                return write!(out, "there is no data, and {url} expects the member {member}");
+                return write!(
+                    out,
+                    "this member has no data, and {url} expects the member {member}"
+                );
             }
             Self::Proxy => "the data directory belongs to a proxy, or is empty and --proxy is set",
             Self::Refuse(refusal) => return refusal.fmt(out),
             Self::ReadInitialCluster => {
-                "there is no data, so the initial cluster configuration applies"
+                "this member has no data, so the initial cluster configuration applies"
             }
             Self::ListMembers => "the other members may know whether this member has run before",
             Self::MatchUrls(_) => {
@@ -211,9 +213,11 @@ impl fmt::Display for Step {
             Self::RecordEmpty | Self::RecordStore(_) | Self::RecordHistory => {
                 "the ConfigMap records no cluster lineage"
             }
-            Self::RecordRestored(_) => "the ConfigMap requests a restore that is complete",
+            Self::RecordRestored(_) => {
+                "the ConfigMap requests a restore that has already completed"
+            }
             Self::RecordCopy(_) | Self::RefillCas | Self::CreateCas => {
-                "the Secret of the CAs is empty"
+                "the Kubernetes Secret for the CAs is empty"
             }
             Self::Serve => "the ConfigMap or all other members confirm the cluster lineage",
             Self::RefuseRecovery { .. } => "another pod has a newer log than this pod",

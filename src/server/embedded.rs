@@ -33,7 +33,7 @@ impl Embedded {
         }
         if loaded.config.hardening.memory_mlock {
             tracing::warn!(
-                "--memory-mlock changes nothing: an embedded member does not lock the memory of \
+                "--memory-mlock has no effect: an embedded member does not lock the memory of \
                  the host process"
             );
         }

@@ -215,7 +215,7 @@ async fn wait_for_space(space: &Space, reporter: &StatusReporter) {
             tracing::error!(
                 free = space.free(),
                 "by-quota" = space.is_by_quota(),
-                "the disk is full; the start waits for space"
+                "the disk is full; startup is waiting for space"
             );
             is_reported = true;
         }

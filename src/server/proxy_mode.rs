@@ -31,7 +31,7 @@ pub(super) fn is_proxy(config: &Config) -> bool {
     let is_proxy = Inquiry::new(config, None).is_ok_and(|it| decide(&it.facts) == Step::Proxy);
     if !is_proxy && config.proxying.mode != ProxyMode::Off {
         let dir = config.member.data_dir.display();
-        tracing::warn!("data-dir" = %dir, "--proxy changes nothing: the data directory belongs to a member");
+        tracing::warn!("data-dir" = %dir, "--proxy has no effect: the data directory belongs to a member");
     }
     is_proxy
 }
@@ -105,7 +105,7 @@ async fn start(
         return Err(ServerError::Failed(message.to_owned()));
     }
     if config.encryption.key.is_some() {
-        tracing::warn!("--encryption-key changes nothing: a proxy stores no keys or values");
+        tracing::warn!("--encryption-key has no effect: a proxy stores no keys or values");
     }
     let dir = ProxyDir::open(&config.member.data_dir, config.member.wal_dir.as_deref())?;
     let (listening, tls) = listeners::bind_for_proxy(config, inherited).await?;

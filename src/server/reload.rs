@@ -46,7 +46,7 @@ impl<'a> Reloader<'a> {
             Ok(loaded) => loaded,
             Err(exit) => {
                 let error = exit.stderr.trim();
-                tracing::error!(error, "kept the log level: the configuration cannot be used");
+                tracing::error!(error, "kept the log level: the new configuration cannot be used");
                 return false;
             }
         };

@@ -214,7 +214,10 @@ impl Serving {
         let revision = self.reader.revision();
         let role = match status.leader {
             None => {
-                format!("{}; only possibly stale reads are served", leaderless(self.node.reach()))
+                format!(
+                    "{}; only serializable reads are served, which may be stale",
+                    leaderless(self.node.reach())
+                )
             }
             Some(_) if status.is_leader => format!("{} as leader in term {term}", Phrase::Serving),
             Some(leader) => {

@@ -135,7 +135,7 @@ impl<'a> Steps<'a> {
             self.open_store().await?;
         }
         if !matches!(step, Step::Wait(_) | Step::Refuse(_) | Step::OpenStore) {
-            tracing::info!(step = step.name(), reason = %step, "decided how to continue the startup");
+            tracing::info!(step = step.name(), reason = %step, "chose the next startup step");
         }
         self.remember_loss(&step)?;
         let Some(entry) = self.take(step).await? else { return Ok(None) };

@@ -74,7 +74,7 @@ pub enum ReadError {
     FutureRevision,
     #[error("sort order or target is unknown")]
     InvalidSortOption,
-    #[error("the response would take more than {0} bytes")]
+    #[error("the response would be larger than {0} bytes")]
     TooLarge(usize),
     #[error("a transaction that writes cannot be served as a read")]
     NotReadOnly,

@@ -299,7 +299,7 @@ impl Space {
             free = self.free(),
             files,
             "by-quota" = self.is_by_quota(),
-            "the disk is full; the state database waits for space"
+            "the disk is full; the state database is waiting for space"
         );
         while self.poll_disks() == FreeSpace::Full {
             thread::park_timeout(STEP);

@@ -84,7 +84,8 @@ pub(super) fn decode(path: &Path, text: &str) -> Result<Header, StorageError> {
     }
     let (version, _) = rest.split_once('\n').unwrap_or((rest, ""));
     let found = version.strip_prefix("version: ").and_then(|v| v.parse().ok());
-    let found: u64 = found.ok_or_else(|| damaged(path, "the second line names no version"))?;
+    let found: u64 =
+        found.ok_or_else(|| damaged(path, "the second line of the format file has no version"))?;
     let (body, sum) = text.rsplit_once("checksum: ").unwrap_or((text, ""));
     // A newer format may compute the checksum differently. One that fits a known version shows that
     // the number itself is damaged.
@@ -101,12 +102,12 @@ pub(super) fn decode(path: &Path, text: &str) -> Result<Header, StorageError> {
     let phase = body.lines().nth(2).and_then(|line| line.strip_prefix("phase: "));
     let phase = match phase {
         Some("starting") => Ok(Phase::Starting),
-        Some(started) => started
-            .strip_prefix("started ")
-            .and_then(unhex)
-            .map(Phase::Started)
-            .ok_or_else(|| damaged(path, "the third line names no known phase")),
-        None => Err(damaged(path, "the third line names no phase")),
+        Some(started) => {
+            started.strip_prefix("started ").and_then(unhex).map(Phase::Started).ok_or_else(|| {
+                damaged(path, "the third line of the format file has no known phase")
+            })
+        }
+        None => Err(damaged(path, "the third line of the format file has no phase")),
     }?;
     let store = body.lines().find_map(|line| line.strip_prefix("store: "));
     let store = store.map(str::parse).transpose();

@@ -114,7 +114,7 @@ pull_wire() {
   eventually "the two that are left have a leader" leading "${others[@]}"
   eventually "they take writes" at "${others[0]}" put cut after
   eventually "the one that is cut off waits for the others" \
-    says "$cut" "waiting for quorum: 1 of 3 members reachable, 2 needed; only possibly stale reads are served; *"
+    says "$cut" "waiting for quorum: 1 of 3 members reachable, 2 needed; only serializable reads are served, which may be stale; *"
   check "its service stays active" on "$cut" systemctl is-active etcd
   ip -n "$wire" link set "host$cut" up
   eventually "it follows again" says "$cut" "serving, led by *; 3 members;*"

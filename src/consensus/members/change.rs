@@ -61,7 +61,7 @@ pub enum ChangeError {
     #[error("this member is not the leader")]
     NotLeader,
     /// The membership change was not committed in time; it may still take effect.
-    #[error("the change was not decided in time")]
+    #[error("the membership change timed out")]
     Timeout,
     #[error("the member is stopping")]
     Stopped,

@@ -147,8 +147,10 @@ impl Connector {
             match self.probe_at(&url, headers.clone()).await {
                 Err(status) if !is_from_recipient(&status) => {
                     on_error(&status);
-                    failures
-                        .push(format!("{url} does not lead to that member: {}", status.message()));
+                    failures.push(format!(
+                        "{url} does not lead to the expected member: {}",
+                        status.message()
+                    ));
                 }
                 _ => {
                     self.current.store(at, Ordering::Relaxed);
@@ -265,8 +267,7 @@ impl Connector {
         tracing::warn!(
             "peer-id" = self.presence.remote(),
             error = reason,
-            "cannot connect to a member, which can connect to this member: calls to it go through \
-             its connection"
+            "cannot connect to a peer, but the peer can connect to this member; sending requests through the peer's incoming connection"
         );
         self.is_tunnelled.store(true, Ordering::Relaxed);
         Some(self.connected(Box::new(tunnel)))

@@ -106,9 +106,9 @@ fn responder(
 async fn response(written: oneshot::Receiver<Written>) -> Result<ProposeAnswer, Status> {
     match written.await.map_err(|_| stopping())? {
         Ok(entry) => Ok(ProposeAnswer { not_leader: false, entry }),
-        Err(ClientWriteError::LogEntryDiscarded(_)) => {
-            Err(Status::aborted("another leader decides what becomes of the batch"))
-        }
+        Err(ClientWriteError::LogEntryDiscarded(_)) => Err(Status::aborted(
+            "the leader changed, so the outcome of the forwarded proposals is unknown",
+        )),
         Err(_) => Ok(REFUSED),
     }
 }

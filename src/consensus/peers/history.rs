@@ -153,7 +153,9 @@ impl HistoryGuard {
         let own = self.0.member;
         let known = leader.store.as_ref().and_then(|store| store.lineage.incarnations.get(&own));
         if self.incarnation_of(own).zip(known).is_some_and(|(new, old)| supersedes(new, *old)) {
-            return Err(Status::unavailable("the leader has not heard of this member's new store"));
+            return Err(Status::unavailable(
+                "the leader has not yet recorded this member's new store",
+            ));
         }
         self.fill(leader.history());
         Ok(())

@@ -276,7 +276,7 @@ impl Incoming {
         let chunk = tokio::select! {
             chunk = self.chunks.message() => chunk?,
             _ = self.begun.wait_for(|begun| *begun != self.number) => {
-                return Err(Status::aborted("a newer snapshot stream has begun"));
+                return Err(Status::aborted("this snapshot transfer was superseded by a newer transfer"));
             }
         };
         let chunk = chunk.inspect(|chunk| self.traffic.received(chunk.encoded_len()));

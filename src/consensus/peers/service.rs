@@ -423,7 +423,7 @@ impl Raft for PeerService {
 fn log_if_too_large(status: &Status, from: MemberId) {
     if status.code() == Code::OutOfRange {
         let error = status.message();
-        tracing::error!(%from, error, "entries of another member are too large to be received");
+        tracing::error!(%from, error, "another member sent log entries that are too large to receive");
     }
 }
 

@@ -16,11 +16,11 @@ const MAX_NUMBER: u64 = u64::MAX / 2;
 /// A peer message that no member sends.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Malformed {
-    #[error("message from a member lacks its {0}")]
+    #[error("a peer message lacks the {0}")]
     Lacks(&'static str),
     #[error("message from a member: {0}")]
     Record(#[source] io::Error),
-    #[error("message from a member has the impossible {0} {1}")]
+    #[error("a peer message has an invalid {0}: {1}")]
     OutOfRange(&'static str, u64),
     #[error("message from a member has entry {got} where {expected} should follow")]
     Gap { expected: u64, got: u64 },

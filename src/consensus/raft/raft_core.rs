@@ -164,7 +164,7 @@ async fn bootstrap_single_member(log: &mut LogStore, member: &Member) -> std::io
 async fn shut_down(core: Core, shared: Arc<Shared>, stop: Stop) {
     stop.stopped().await;
     if core.try_shutdown().await.is_err() {
-        tracing::error!("consensus core panicked while it stopped");
+        tracing::error!("consensus core panicked during shutdown");
     }
     shared.queue.close();
 }

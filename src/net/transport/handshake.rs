@@ -92,7 +92,10 @@ pub(super) fn timed_out(timeout: Duration) -> Rejected {
 
 /// The rejection of a client that sent no HTTP/2 preface after the handshake.
 pub(super) fn silent(timeout: Duration) -> Rejected {
-    Rejected::new("timeout", format!("no HTTP/2 within {timeout:?} of the handshake"))
+    Rejected::new(
+        "timeout",
+        format!("the client did not start HTTP/2 within {timeout:?} of the handshake"),
+    )
 }
 
 /// Detects the protocol of a new connection and performs the TLS handshake.

@@ -49,7 +49,10 @@ pub(super) fn restrict(config: &Config) -> Result<String, String> {
     };
     let listed: Vec<_> =
         directories.iter().chain(&sockets).map(|path| path.display().to_string()).collect();
-    Ok(format!("{how}writes only below {}; starts no program", listed.join(", ")))
+    Ok(format!(
+        "{how}etcd can write only below {}, and cannot start other programs",
+        listed.join(", ")
+    ))
 }
 
 /// Creates the data, WAL and rotated-log directories, because a Landlock rule needs an existing

@@ -15,13 +15,13 @@ pub enum LimitError {
     EmptySubject,
     #[error("the name or prefix of a limit may have at most {MAX_NAME_BYTES} bytes")]
     TooLong,
-    #[error("a prefix takes only a quota; set rates for a user or a certificate")]
+    #[error("a prefix can have only a quota; set rate limits on a user or a certificate")]
     RateOnPrefix,
-    #[error("a user or a certificate takes only rates; set a quota for a prefix")]
+    #[error("a user or a certificate can have only rate limits; set a quota on a prefix")]
     QuotaOnClient,
     #[error("a limit needs a rate or a quota above zero; to lift a limit, delete it")]
     AllZero,
-    #[error("the user root is never limited; give the client another user")]
+    #[error("the user root is never limited; have the client log in as another user")]
     Root,
     #[error("there are {MAX_LIMITS} limits already; delete one first")]
     TooMany,

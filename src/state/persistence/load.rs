@@ -240,7 +240,11 @@ pub(crate) fn auth_and_limits(view: &View) -> Result<(Auth, Limits), StateError>
         let (key, value) = pair?;
         if key.starts_with(limits::KEY_PREFIX) {
             if !limits.restore(&key, &value) {
-                return Err(damaged("a limit", &key, "not a valid limit of this subject"));
+                return Err(damaged(
+                    "a limit",
+                    &key,
+                    "the stored limit is not valid for its user, certificate or prefix",
+                ));
             }
         } else if !auth.restore(&key, &value) {
             return Err(damaged("a user or a role", &key, "not a valid authentication record"));

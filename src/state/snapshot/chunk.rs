@@ -55,11 +55,11 @@ pub(crate) struct Chunk {
 /// Why a snapshot chunk cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChunkError {
-    #[error("it is {got} bytes long, expected at least {expected}")]
+    #[error("the chunk is {got} bytes long, expected at least {expected}")]
     Short { expected: usize, got: usize },
-    #[error("it has format {got}, this release reads format {VERSION}")]
+    #[error("the chunk has format {got}, but this release reads format {VERSION}")]
     Version { got: u8 },
-    #[error("its checksum is {got:08x}, expected {expected:08x}")]
+    #[error("the chunk checksum is {got:08x}, expected {expected:08x}")]
     Checksum { expected: u32, got: u32 },
     /// A snapshot chunk's checksum matches, but its content is malformed.
     #[error("it cannot be read: {0}")]
@@ -169,14 +169,14 @@ impl Chunk {
         let body = match kind {
             PAIRS => Body::Pairs(bytes),
             END => Body::End(totals(&bytes)?),
-            _ => return Err(ChunkError::Malformed("it is of an unknown kind")),
+            _ => return Err(ChunkError::Malformed("the chunk type is unknown")),
         };
         Ok(Self { image, number, body })
     }
 }
 
 fn totals(body: &[u8]) -> Result<Totals, ChunkError> {
-    let wrong = ChunkError::Malformed("its totals have the wrong length");
+    let wrong = ChunkError::Malformed("the totals in the chunk have the wrong length");
     let (chunks, rest) = body.split_first_chunk::<8>().ok_or(wrong)?;
     let (pairs, rest) = rest.split_first_chunk::<8>().ok_or(wrong)?;
     let sum: [u8; 8] = rest.try_into().map_err(|_| wrong)?;

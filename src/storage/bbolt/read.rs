@@ -24,7 +24,7 @@ pub enum BoltError {
     #[error("{path} is not an etcd database: {why}")]
     Foreign { path: PathBuf, why: MetaError },
     /// The file is shorter than its meta page says.
-    #[error("{path} is cut off: its pages take {expected} bytes, it has {got}")]
+    #[error("{path} is cut off: its pages need {expected} bytes, but the file has {got}")]
     CutOff {
         path: PathBuf,
         /// The file size that the bbolt meta page implies: bytes up to its high water mark.

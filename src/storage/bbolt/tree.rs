@@ -29,9 +29,9 @@ pub enum PageError {
     /// The page has no elements, which only the root of an empty bucket may.
     #[error("it is empty")]
     Empty,
-    #[error("its keys are not in order")]
+    #[error("the keys are not in order")]
     Disorder,
-    #[error("it names a bucket without a root")]
+    #[error("the page refers to a bucket that has no root page")]
     Bucket,
     /// The page has two parents, or is part of a cycle.
     #[error("multiple references")]

@@ -78,7 +78,7 @@ pub(super) fn write(layout: &Layout, header: &Header) -> Result<(), StorageError
         warn!(
             "data-dir" = %layout.root.display(),
             previous = %String::from_utf8_lossy(previous),
-            "the member that the data directory held before was removed or replaced"
+            "the member that previously used this data directory was removed or replaced"
         );
     }
     format::write(&outer, &copy)

@@ -64,7 +64,7 @@ pub(super) fn read(wal: &Path) -> Result<Option<u64>, StorageError> {
     let path = wal.join(STORE);
     match files::read(&path) {
         Ok(bytes) => read_current(&String::from_utf8_lossy(&bytes)).map(Some).ok_or_else(|| {
-            let why = "it does not hold a store ID and its checksum".to_owned();
+            let why = "the file does not hold a store ID and its checksum".to_owned();
             StorageError::Damaged { path, why }
         }),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

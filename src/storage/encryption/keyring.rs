@@ -162,9 +162,9 @@ fn wrap(master: &dyn MasterKey, data_key: &[u8]) -> Result<WrappedKey, KeyError>
     let wrapped = master.wrap(data_key)?;
     let length = wrapped.master_id.len() + wrapped.bytes.len();
     let why = if length > MAX_WRAPPED_BYTES {
-        format!("it wraps a key in {length} bytes, and the limit is {MAX_WRAPPED_BYTES}")
+        format!("the wrapped key is {length} bytes long, but the limit is {MAX_WRAPPED_BYTES}")
     } else if master.unwrap_key(&wrapped)?.is_none_or(|bytes| **bytes != *data_key) {
-        "it does not unwrap the key that it has just wrapped".to_owned()
+        "the key service does not unwrap the key that it has just wrapped".to_owned()
     } else {
         return Ok(wrapped);
     };

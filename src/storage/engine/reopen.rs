@@ -106,7 +106,7 @@ impl Engine {
                 }
             }
         } else {
-            tracing::error!(error = %cause, "the disk is full; the state database waits for space");
+            tracing::error!(error = %cause, "the disk is full; the state database is waiting for space");
         }
         let mut slot = self.lock_with_space();
         let closing = slot.take().ok_or_else(|| self.closed())?;

@@ -24,7 +24,7 @@ impl Table {
     fn judge(&self, found: std::io::Result<u128>) -> Result<(), StorageError> {
         let why = match found {
             Ok(found) if found == self.checksum => return Ok(()),
-            Ok(_) => "its checksum does not match the manifest".to_owned(),
+            Ok(_) => "the file's checksum does not match the manifest".to_owned(),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound || is_unreadable(&error) => {
                 error.to_string()
             }

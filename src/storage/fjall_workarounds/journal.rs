@@ -281,7 +281,11 @@ impl Journal {
         if tag != END || trailer != TRAILER {
             return wrong("the batch has no end marker");
         }
-        if expected == sum.digest() { Ok(true) } else { wrong("its checksum does not match") }
+        if expected == sum.digest() {
+            Ok(true)
+        } else {
+            wrong("the batch's checksum does not match")
+        }
     }
 
     fn item(&mut self, sum: &mut Xxh3) -> Result<(), Broken> {

@@ -58,7 +58,11 @@ fn list(path: &Path) -> io::Result<Result<Vec<u8>, &'static str>> {
     let mut list = vec![0; usize::try_from(length).unwrap_or_default()];
     file.read_exact_at(&mut list, position)?;
     let is_whole = list.starts_with(LIST_START) && xxh3_128(&list) == sum;
-    Ok(if is_whole { Ok(list) } else { Err("its list of sections does not match its checksum") })
+    Ok(if is_whole {
+        Ok(list)
+    } else {
+        Err("the table file's list of sections does not match its checksum")
+    })
 }
 
 struct Trailer {

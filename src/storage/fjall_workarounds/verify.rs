@@ -88,13 +88,13 @@ pub(crate) fn manifest(
     let found = match checksum(&path) {
         Ok(found) => found,
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
-            let why = format!("it names {}, which is not there", path.display());
+            let why = format!("the file refers to {}, which is missing", path.display());
             return Err(StorageError::Damaged { path: current, why });
         }
         Err(e) => return Err(StorageError::io("read", &path)(e)),
     };
     if found != u128::from_le_bytes(*expected) {
-        let why = format!("its checksum does not match the one in {}", current.display());
+        let why = format!("the file's checksum does not match the one in {}", current.display());
         return Err(StorageError::Damaged { path, why });
     }
     // A manifest in an unknown format is left for fjall to refuse.

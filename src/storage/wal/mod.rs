@@ -214,7 +214,7 @@ impl Wal {
         submit(&self.inner.shared, Call::Append(frames), done, |log, number, call| {
             let Call::Append(frames) = call else { return Ok(()) };
             log.append(number, frames).or_else(|expected| {
-                invalid(format!("entries do not follow the log, whose next index is {expected}"))
+                invalid(format!("the new entries are not contiguous with the Raft log, whose next index is {expected}"))
             })
         });
     }

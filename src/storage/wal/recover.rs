@@ -115,7 +115,7 @@ pub(crate) fn recover(
     let torn_end = classify_tail(&newest, &mut window, &end, replay.seq, durable)?;
     if let Some(index) = replay.map.first_absent(replay.marks.extent.live()) {
         let id = replay.map.oldest().map_or(1, |oldest| oldest.id.saturating_sub(1));
-        return Err(missing(dir, id, &format!("it holds entry {index}")));
+        return Err(missing(dir, id, &format!("that segment holds entry {index}")));
     }
     for leftover in used.iter().take(used.len() - usable.len()) {
         remove(disk, &leftover.segment.path)?;
@@ -195,7 +195,10 @@ fn inspect(disk: &dyn Disk, path: PathBuf, id: u64) -> Result<Found, WalError> {
     let size = file.size().map_err(WalError::io("inspect", &path))?;
     let damaged = |offset, why| Err(WalError::Damaged { segment: path.clone(), offset, why });
     if size < BLOCK as u64 {
-        return damaged(size, format!("it is {size} bytes long, shorter than its first block"));
+        return damaged(
+            size,
+            format!("the segment is {size} bytes long, shorter than its first block"),
+        );
     }
     let mut block = vec![0; BLOCK];
     file.read(&mut block, 0).map_err(WalError::io("read", &path))?;
@@ -204,15 +207,21 @@ fn inspect(disk: &dyn Disk, path: PathBuf, id: u64) -> Result<Found, WalError> {
         Ok(header) if header.id != id => {
             return damaged(
                 0,
-                format!("its first block identifies it as segment {:016x}", header.id),
+                format!("the segment's first block identifies it as segment {:016x}", header.id),
             );
         }
         Ok(header) if header.size != size => {
-            let why = format!("it is {size} bytes long, it was created with {}", header.size);
+            let why =
+                format!("the segment is {size} bytes long, but was created with {}", header.size);
             return damaged(size.min(header.size), why);
         }
         Err(HeaderError::Version(version)) => {
-            return damaged(0, format!("it has format version {version}, this build reads 1"));
+            return damaged(
+                0,
+                format!(
+                    "the segment has format version {version}, but this build reads only version 1"
+                ),
+            );
         }
         _ => {}
     }
@@ -220,7 +229,7 @@ fn inspect(disk: &dyn Disk, path: PathBuf, id: u64) -> Result<Found, WalError> {
 }
 
 fn no_header(found: &Found) -> WalError {
-    let why = "its first block does not match its checksum".to_owned();
+    let why = "the segment's first block does not match its checksum".to_owned();
     WalError::Damaged { segment: found.segment.path.clone(), offset: 0, why }
 }
 
@@ -277,7 +286,8 @@ fn check_closed(dir: &Path, replay: &Replay, end: &End, next: &Header) -> Result
         return Ok(());
     }
     let segment = dir.join(segment_name(next.id.saturating_sub(1)));
-    let fault = end.fault.clone().unwrap_or_else(|| "zeros where a frame should be".to_owned());
+    let fault =
+        end.fault.clone().unwrap_or_else(|| "found zeros where a frame should be".to_owned());
     let why = format!(
         "{fault}; frames up to number {} are required, but the last valid frame is {}",
         next.first_seq.saturating_sub(1),
@@ -307,12 +317,14 @@ fn first_spare(found: Option<&Found>, seq: u64) -> Result<Option<TornSpare>, Wal
         Err(WalError::Damaged { segment: segment.path.clone(), offset: 0, why })
     };
     if durable >= seq {
-        return damaged("its first block is damaged, although it was once safely on disk");
+        return damaged(
+            "the segment's first block is damaged, although it was once safely on disk",
+        );
     }
     if Header::is_unfinished(window.bytes(0, BLOCK as u64)?) {
         Ok(Some(TornSpare { end, durable }))
     } else {
-        damaged("its first block does not match its checksum")
+        damaged("the segment's first block does not match its checksum")
     }
 }
 

@@ -160,7 +160,8 @@ pub(crate) fn classify_tail(
     if used == end.offset {
         return Ok(None);
     }
-    let fault = end.fault.clone().unwrap_or_else(|| "zeros where a frame should be".to_owned());
+    let fault =
+        end.fault.clone().unwrap_or_else(|| "found zeros where a frame should be".to_owned());
     let later = newest_durable(segment, window, end.offset, used, expected)?;
     if later.max(durable) >= expected {
         let why = format!("{fault}, although it was once safely on disk");

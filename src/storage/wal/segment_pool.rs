@@ -123,13 +123,13 @@ impl SegmentPool {
                 result => {
                     if self.is_stalled() {
                         self.stalled.store(false, Ordering::Relaxed);
-                        info!(dir = %self.dir.display(), "the Raft log no longer waits for space");
+                        info!(dir = %self.dir.display(), "the Raft log is no longer waiting for disk space");
                     }
                     return result;
                 }
             };
             if !self.stalled.swap(true, Ordering::Relaxed) {
-                error!(%error, "the disk is full; the Raft log waits for space");
+                error!(%error, "the disk is full; the Raft log is waiting for space");
             }
             let mut state = self.state.lock();
             if state.closing {

@@ -157,7 +157,7 @@ async fn an_append_with_the_highest_term_or_index_changes_nothing() {
         let mut responses = client.append(request).await.unwrap().into_inner();
         assert_eq!(responses.message().await.unwrap(), None);
     }
-    let refusal = "has the impossible index";
+    let refusal = "has an invalid index";
     eventually("the refusal", || {
         cluster.members[follower].output().into_iter().find(|line| line.contains(refusal))
     });

@@ -58,7 +58,8 @@ fn hardening_is_applied_and_logged() {
 #[test]
 fn landlock_confines_writes_to_the_known_directories() {
     let probe = Server::start(&Kind::Ours);
-    let has_landlock = probe.process.output().iter().any(|line| line.contains("writes only below"));
+    let has_landlock =
+        probe.process.output().iter().any(|line| line.contains("etcd can write only below"));
     drop(probe);
     if !has_landlock {
         skip("this kernel has no landlock");

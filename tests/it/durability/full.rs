@@ -187,7 +187,7 @@ async fn a_start_needs_no_free_space_whether_it_is_forced_or_not() {
         let ballast = disk.fill_at_once();
         let mut process = Process::start(command.env("ETCD_FORCE_NEW_CLUSTER", is_forced));
         let address = process.wait_line("a start on a full disk", |line| {
-            assert!(!line.contains("waits for space"), "{line}");
+            assert!(!line.contains("is waiting for space"), "{line}");
             client_address(line)
         });
         let mut session = Session::connect(&format!("http://{address}")).await;
@@ -232,7 +232,7 @@ async fn a_disk_without_room_for_another_file_is_a_full_one() {
 
     // After a kill the member waits for free inodes before it starts.
     process.kill();
-    let (process, url) = disk.start_when(&subject, "the start waits for space", || {
+    let (process, url) = disk.start_when(&subject, "startup is waiting for space", || {
         fs::remove_dir_all(&ballast).unwrap();
     });
     let mut session = Session::connect(&url).await;
@@ -298,6 +298,6 @@ fn a_start_waits_for_what_the_disk_refuses() {
         subject.start_on_shim(&SMALL).serving("a start with space again")
     });
     let waited = process.output().join("\n");
-    assert!(waited.contains("the start waits for space"), "{waited}");
+    assert!(waited.contains("startup is waiting for space"), "{waited}");
     assert!(waited.contains(r#""by-quota":true"#), "{waited}");
 }

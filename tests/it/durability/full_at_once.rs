@@ -93,7 +93,7 @@ async fn a_write_that_finds_no_space_is_repeated_when_there_is_some() {
             comes_true(rule, async || {
                 let output = process.output();
                 assert!(!output.iter().any(|line| line.contains(r#""fatal""#)), "{output:#?}");
-                output.iter().any(|line| line.contains("waits for space")).then_some(())
+                output.iter().any(|line| line.contains("is waiting for space")).then_some(())
             })
             .await;
             health_becomes(&url, 503).await;

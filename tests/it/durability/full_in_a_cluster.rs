@@ -39,7 +39,7 @@ async fn a_leader_whose_disk_is_filled_steps_back_stays_up_and_resumes() {
         accepts(&cluster, 1, &format!("key/{number}"), &value).await;
     }
     cluster.leader_of(&[1, 2]).await;
-    logs(&cluster, 0, "the Raft log waits for space").await;
+    logs(&cluster, 0, "the Raft log is waiting for space").await;
     let refusal = try_put(&cluster.client(0), session::put_request("key", "v")).await.unwrap_err();
     assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
     let get = |path| http::request(&cluster.members[0].http_address(), "GET", path);

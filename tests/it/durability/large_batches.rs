@@ -112,7 +112,7 @@ async fn a_large_deletion_waits_for_space_and_survives_a_crash_meanwhile() {
         let all =
             DeleteRangeRequest { key: "key/".into(), range_end: "key0".into(), prev_kv: false };
         let is_accepted = within("a deletion", session.kv.delete_range(all)).await.is_ok();
-        comes_true(rule, async || process.has_logged("waits for space").then_some(())).await;
+        comes_true(rule, async || process.has_logged("is waiting for space").then_some(())).await;
         if crashes {
             process.kill();
         }

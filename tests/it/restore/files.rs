@@ -87,8 +87,8 @@ fn what_cannot_be_restored_gets_one_line_and_leaves_nothing() {
     for (line, code, fault) in [
         ("missing", 1, "open missing: no such file or directory"),
         ("bare", 1, "snapshot missing hash but --skip-hash-check=false"),
-        ("cut", 1, "cut is cut off: its pages take "),
-        ("cut --skip-hash-check", 1, "cut is cut off: its pages take "),
+        ("cut", 1, "cut is cut off: its pages need "),
+        ("cut --skip-hash-check", 1, "cut is cut off: its pages need "),
         ("damaged", 1, "expected sha256 ["),
         ("zeroed --skip-hash-check", 1, "zeroed is damaged: page "),
         ("foreign", 1, "foreign is not an etcd database: "),

@@ -51,7 +51,7 @@ async fn the_status_distinguishes_leader_follower_and_lost_quorum() {
     for other in [leader, third] {
         cluster.kill(other);
     }
-    let lost = "waiting for quorum: 1 of 3 members reachable, 2 needed; only possibly stale reads are served; \
+    let lost = "waiting for quorum: 1 of 3 members reachable, 2 needed; only serializable reads are served, which may be stale; \
                 revision ";
     status(&managers[follower], lost);
     cluster.restart(third).await;

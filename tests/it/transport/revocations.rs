@@ -100,8 +100,8 @@ async fn only_newer_crls_of_trusted_cas_are_accepted_from_peers() {
     let mut forged = newer.clone();
     *forged.last_mut().unwrap() ^= 1;
     for (list, refused) in [
-        (other.pki.list("bob", 9), "not among those trusted"),
-        (forged, "not among those trusted"),
+        (other.pki.list("bob", 9), "is not trusted by this member"),
+        (forged, "is not trusted by this member"),
         (pki.pki.list("bob", 1), "no newer"),
         (newer[..newer.len() / 2].to_vec(), "not a certificate revocation list"),
         ([&newer[..], b"x"].concat(), "bytes follow it"),

@@ -204,5 +204,5 @@ async fn a_connection_leaves_from_the_requested_source_address() {
     let _connection = etcd::transport::dial_from(&url, None, Some(source)).await.unwrap();
     assert_eq!(listener.accept().await.unwrap().1.ip(), source);
     let other_family = etcd::transport::dial_from(&url, None, "::1".parse().ok()).await;
-    assert!(other_family.err().unwrap().to_string().contains("same family as ::1"));
+    assert!(other_family.err().unwrap().to_string().contains("family as the local address ::1"));
 }

@@ -153,7 +153,7 @@ async fn connect(
 async fn connect_host(url: &Url, local: Option<IpAddr>) -> io::Result<TcpStream> {
     while let Some((addresses, port)) = hosts::get(url.host()).zip(url.port()) {
         if addresses.is_empty() {
-            return Err(io::Error::other("no pod of that name has an address"));
+            return Err(io::Error::other("no pod with this host name has an IP address"));
         }
         let targets: Vec<_> = addresses.iter().map(|ip| SocketAddr::new(*ip, port)).collect();
         tokio::select! {
@@ -168,7 +168,9 @@ async fn connect_host(url: &Url, local: Option<IpAddr>) -> io::Result<TcpStream>
 /// Tries the addresses of a host in turn; with `local`, only those of the same address family.
 async fn connect_tcp(address: impl ToSocketAddrs, local: Option<IpAddr>) -> io::Result<TcpStream> {
     let Some(local) = local else { return TcpStream::connect(address).await };
-    let mut error = io::Error::other(format!("no address is of the same family as {local}"));
+    let mut error = io::Error::other(format!(
+        "the host has no address in the same IP family as the local address {local}"
+    ));
     for target in lookup_host(address).await?.filter(|it| it.is_ipv4() == local.is_ipv4()) {
         let socket = if local.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
         socket.bind((local, 0).into())?;

@@ -7,7 +7,7 @@ use x509_parser::asn1_rs::{FromDer, Oid};
 
 use super::chain::Refusal;
 
-const VERIFIED: &str = "have it signed with SHA-256, SHA-384 or SHA-512 by an RSA key or an ECDSA key on P-224, \
+const VERIFIED: &str = "have the certificate signed with SHA-256, SHA-384 or SHA-512 by an RSA key or an ECDSA key on P-224, \
     P-256, P-384 or P-521, or by an Ed25519 key";
 
 /// The text for a handshake that failed on a certificate error which [`describe`] knows.
@@ -32,7 +32,7 @@ pub(crate) fn describe(problem: &CertificateError) -> Option<String> {
             &format!("cannot verify signature: the CA has an unsupported kind of key; {VERIFIED}")
         }
         WebpkiError::EndEntityUsedAsCa => {
-            "its issuer cannot sign certificates; a CA needs CA:TRUE and the key usage keyCertSign"
+            "the certificate's issuer cannot sign certificates; a CA needs CA:TRUE and the key usage keyCertSign"
         }
         WebpkiError::PathLenConstraintViolated => {
             "too many intermediates for path length constraint"
@@ -49,7 +49,9 @@ fn unsupported(identifier: &[u8]) -> String {
         "1.2.840.113549.1.1.4" => "insecure algorithm MD5-RSA",
         "1.2.840.113549.1.1.5" | "1.3.14.3.2.29" => "insecure algorithm SHA1-RSA",
         "1.2.840.10045.4.1" => "insecure algorithm ECDSA-SHA1",
-        "1.2.840.113549.1.1.10" => "RSA-PSS needs one hash throughout, and a salt of that length",
+        "1.2.840.113549.1.1.10" => {
+            "an RSA-PSS signature must use the same hash for the message and for MGF1, and a salt as long as that hash"
+        }
         oid => &format!("algorithm unimplemented (OID {oid})"),
     };
     format!("cannot verify signature: {why}")

@@ -41,18 +41,20 @@ pub(super) enum Refusal {
         "a root or intermediate certificate is not authorized to sign for this name: {name} {why}"
     )]
     Name { name: String, why: &'static str },
-    #[error("unhandled critical extension {0} in a CA of its chain")]
+    #[error("unhandled critical extension {0} in a CA of the certificate chain")]
     Critical(String),
     #[error(
         "unhandled critical extension: critical name constraints may only cover DNS names, IP \
          addresses, email addresses and URIs"
     )]
     CriticalNameConstraint,
-    #[error("too many names and name constraints in its chain")]
+    #[error("too many names and name constraints in the certificate chain")]
     TooManyConstraints,
-    #[error("no valid chains built: a CA requires a certificate policy that the whole chain has")]
+    #[error(
+        "no valid chains built: a CA requires a certificate policy that is shared by every certificate in the chain"
+    )]
     Policy,
-    #[error("malformed extension in a certificate of its chain")]
+    #[error("malformed extension in the certificate chain")]
     Malformed,
 }
 

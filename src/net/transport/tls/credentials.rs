@@ -200,7 +200,7 @@ impl Credentials {
         if let Err(error) = written {
             tracing::error!(
                 %error,
-                "cannot write a revocation list; it is enforced, and the write will be retried"
+                "cannot write a revocation list to disk; the list is still enforced, and the write will be retried"
             );
             state.unwritten.push(list);
         }
@@ -268,7 +268,7 @@ impl Credentials {
         if !forgotten.is_empty() {
             tracing::warn!(
                 serials = forgotten.join(","),
-                "a newer revocation list no longer names these certificates: if the list was \
+                "a newer revocation list no longer includes these certificates: if the list was \
                  created from a backup, revoke them again"
             );
         }
@@ -285,7 +285,10 @@ impl Credentials {
                 announce(&material, &inner.metrics);
                 state.material = material;
                 self.publish(live);
-                tracing::info!(generation, "TLS revocation lists reloaded, and nothing else");
+                tracing::info!(
+                    generation,
+                    "TLS revocation lists reloaded; certificates and keys were not reloaded"
+                );
                 self.report("RevocationsReload", &state.material, None);
             }
             Err(error) => tracing::error!(%error, "cannot enforce a newer revocation list"),

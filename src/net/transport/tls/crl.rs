@@ -58,13 +58,15 @@ pub struct RevocationList {
 /// Why a CRL from another member is refused.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum ListRefused {
-    #[error("it has {0} bytes, expected at most {MAX_LIST_BYTES}")]
+    #[error("the revocation list has {0} bytes, expected at most {MAX_LIST_BYTES}")]
     TooLarge(usize),
     #[error("not a certificate revocation list: {0}")]
     Malformed(String),
     #[error("the revocation list has no CRL number or no authority key identifier")]
     Unnumbered,
-    #[error("its CA (key id {0}) is not among those trusted here, or did not sign it")]
+    #[error(
+        "the revocation list's CA (key id {0}) is not trusted by this member, or did not sign the list"
+    )]
     Untrusted(String),
     #[error("the revocation list is no newer than the installed list")]
     Older,
@@ -378,7 +380,9 @@ pub(crate) fn keep(tls: &Tls, list: &RevocationList) -> io::Result<()> {
 
 fn share(tls: &Tls, list: &RevocationList) -> io::Result<()> {
     let path = shared_list::file_for(tls, list).ok_or_else(|| {
-        io::Error::other("the configured CRL file is not a writable file of that CA's directory")
+        io::Error::other(
+            "the configured CRL file is not a writable file in the directory of the CA",
+        )
     })?;
     let merged = shared_list::merge_lists(&path, &encode(CRL, &list.der));
     merged.map(drop).map_err(|error| at(&path, &error))

@@ -267,16 +267,16 @@ impl Material {
             let path = pair.path.display();
             let info = &pair.info;
             if info.dns_names.is_empty() && info.ip_addresses.is_empty() {
-                let text = "names no host or address (SAN); clients that verify names refuse it";
+                let text = "the certificate has no host name or IP address (SAN), so clients that verify names will reject it";
                 self.warnings.push(format!("certificate {path}: {text}"));
             }
             if !info.serves {
-                let text = "its extended key usage does not include serverAuth; clients refuse it";
+                let text = "the certificate's extended key usage does not include serverAuth; clients refuse it";
                 self.warnings.push(format!("certificate {path}: {text}"));
             }
         }
         for (key, mode) in self.keys.iter().filter_map(|(key, mode)| Some((key, (*mode)?))) {
-            let text = "every user of this machine can access it; use mode 0600";
+            let text = "every user of this machine can access the key file; use mode 0600";
             self.warnings
                 .push(format!("private key {} has mode {mode:04o}: {text}", key.display()));
         }
@@ -316,10 +316,9 @@ fn load_pair(
     let signer = signer.map_err(|_| TlsError::Content {
         what: "private key",
         path: key.to_owned(),
-        detail:
-            "kind of key not supported here; use RSA (2048 bits or more), ECDSA (P-256, P-384, P-521) \
+        detail: "unsupported key type; use RSA (2048 bits or more), ECDSA (P-256, P-384, P-521) \
                  or Ed25519"
-                .to_owned(),
+            .to_owned(),
     })?;
     if let Some(leaf) = chain.first() {
         let normalized = Normalized::leaf(leaf);

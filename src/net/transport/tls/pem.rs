@@ -29,9 +29,9 @@ pub(crate) fn certificates(
     }
     if found.is_empty() {
         let hint = if contains(&bytes, b"PRIVATE KEY-----") {
-            "it holds a private key; are the certificate and key paths swapped?"
+            "the file holds a private key; are the certificate and key paths swapped?"
         } else {
-            "it holds no PEM certificate (-----BEGIN CERTIFICATE-----)"
+            "the file holds no PEM certificate (-----BEGIN CERTIFICATE-----)"
         };
         return Err(to_error(hint.to_owned()));
     }
@@ -71,7 +71,8 @@ fn read(what: &'static str, path: &Path) -> Result<Vec<u8>, TlsError> {
     let to_error = |source| TlsError::Read { what, path: path.to_owned(), source };
     let size = std::fs::metadata(path).map_err(to_error)?.len();
     if size > MAX_FILE_BYTES {
-        let detail = format!("it has {size} bytes, expected at most {MAX_FILE_BYTES}; wrong file?");
+        let detail =
+            format!("the file has {size} bytes, expected at most {MAX_FILE_BYTES}; wrong file?");
         return Err(TlsError::Content { what, path: path.to_owned(), detail });
     }
     files::read(path).map_err(to_error)
@@ -82,9 +83,9 @@ fn missing_key(bytes: &[u8]) -> &'static str {
         "the key is protected by a passphrase, which a daemon cannot prompt for; store it \
          decrypted with mode 0600"
     } else if contains(bytes, b"-----BEGIN CERTIFICATE-----") {
-        "it holds a certificate; are the certificate and key paths swapped?"
+        "the file holds a certificate; are the certificate and key paths swapped?"
     } else {
-        concat!("it holds no PEM private key (-----BEGIN ", "PRIVATE KEY-----)")
+        concat!("the file holds no PEM private key (-----BEGIN ", "PRIVATE KEY-----)")
     }
 }
 

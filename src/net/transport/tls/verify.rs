@@ -67,8 +67,9 @@ impl Rules {
             let name = read(leaf)?.common_name;
             if !self.allowed_cn.contains(&name) {
                 let allowed = &self.allowed_cn;
-                let reason =
-                    format!("its common name {name:?} is not among the allowed {allowed:?}");
+                let reason = format!(
+                    "the certificate's common name {name:?} is not among the allowed {allowed:?}"
+                );
                 return Err(refuse(&reason));
             }
         }
@@ -76,7 +77,7 @@ impl Rules {
             let CertificateInfo { dns_names, ip_addresses, .. } = read(leaf)?;
             let allowed = &self.allowed_hostname;
             return Err(refuse(&format!(
-                "it is valid for {dns_names:?} and {ip_addresses:?}, but for none of the \
+                "the certificate is valid for {dns_names:?} and {ip_addresses:?}, but for none of the \
                  allowed {allowed:?}"
             )));
         }

@@ -180,9 +180,9 @@ fn bad_snapshot_chunks_are_reported_and_not_stored() {
     flipped[5000] ^= 1;
     let damaged = receiver.take(flipped.into()).unwrap_err().to_string();
     assert!(damaged.contains("snapshot chunk 1 arrived damaged"), "{damaged}");
-    assert!(damaged.contains("its checksum is"), "{damaged}");
+    assert!(damaged.contains("the chunk checksum is"), "{damaged}");
     let cut = receiver.take(sent[1].slice(..10)).unwrap_err().to_string();
-    assert!(cut.contains("it is 10 bytes long, expected at least 22"), "{cut}");
+    assert!(cut.contains("chunk is 10 bytes long, expected at least 22"), "{cut}");
     let mut other = Store::new();
     other.put("k", "v");
     let foreign = chunks(&other.machine.image().unwrap()).remove(0);

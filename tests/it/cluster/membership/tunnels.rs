@@ -102,7 +102,7 @@ async fn calls_stay_in_the_tunnel_while_the_peer_url_is_useless() {
     cluster.stop(0);
     cluster.restart(0).await;
     write(&cluster, 1, "k").await;
-    let entered = "calls to it go through its connection";
+    let entered = "through the peer's incoming connection";
     logs(&cluster, 1, entered);
     let entries = || cluster.members[1].output().iter().filter(|it| it.contains(entered)).count();
     let before = entries();

@@ -162,7 +162,7 @@ fn what_go_verifies_is_accepted_and_the_rest_is_refused_by_name() {
     for (name, reason) in [
         ("rsa2048-sha1", "insecure algorithm SHA1-RSA"),
         ("P-256-sha224", "OID 1.2.840.10045.4.3.1"),
-        ("rsa2048-salt", "a salt of that length"),
+        ("rsa2048-salt", "a salt as long as that hash"),
     ] {
         let refused = format!("{:?}", verify(read(&home.path().join(format!("bad/{name}.crt")))));
         assert!(refused.contains(reason), "{refused}");

@@ -153,7 +153,7 @@ fn merge(sources: Vec<Source>, mut emit: impl FnMut(&Entry)) -> Result<(), Check
             Ordering::Greater => false,
         };
         if !is_ordered {
-            return Err(source.damaged("its keys are not in order"));
+            return Err(source.damaged("the keys are not in order"));
         }
         if !source.advance()? {
             PeekMut::pop(source);
@@ -230,7 +230,7 @@ impl Source {
             return Err(self.damaged("the file does not start with an index checkpoint header"));
         }
         if crc32c::crc32c(body).to_le_bytes() != crc {
-            return Err(self.damaged("the checksum of its header does not match"));
+            return Err(self.damaged("the checksum of the checkpoint header does not match"));
         }
         let supported = format(self.cipher.as_ref());
         let (format, words) = body[magic.len()..].split_at(size_of::<u32>());
