@@ -1,17 +1,17 @@
-# docs/deploy/helm.md explains the tasks that these values serve.
+# For installation instructions, see docs/deploy/helm.md.
 
-# The name of the StatefulSet, with which all other names begin. By default it is the release's name, with -etcd
-# appended unless that contains etcd.
+# The name of the StatefulSet, and the prefix of all other object names. Defaults to the release name, with -etcd
+# appended unless the release name contains etcd.
 fullnameOverride: ""
-# Another word than etcd in that default.
+# Replaces the word etcd in the default name.
 nameOverride: ""
 
-# The names of the Services. Choose at the installation; it cannot change later.
+# How the Services are named. You cannot change the layout after installation.
 #   default  NAME-client for clients, and NAME for the members
 #   bitnami  NAME and NAME-headless, with the peer URLs of Bitnami's chart; see docs/migrate/from-bitnami.md
 layout: default
 
-# For all objects. The pods get these labels too.
+# Labels and annotations for all objects. The labels are also added to the pods.
 commonLabels: {}
 commonAnnotations: {}
 
@@ -19,35 +19,37 @@ commonAnnotations: {}
 # added to image.pullSecrets; and global.storageClass or .defaultStorageClass, the default of storage.className.
 
 image:
-  # It replaces a registry with which the repository begins.
+  # If set, overrides any registry in image.repository.
   registry: ""
   repository: etcd
-  # By default the chart's appVersion.
+  # Defaults to the chart's appVersion.
   tag: ""
-  # Such as sha256:...
+  # The image digest, such as sha256:...
   digest: ""
   pullPolicy: IfNotPresent
-  # Names of Secrets.
+  # The names of image pull Secrets.
   pullSecrets: []
 
-# 0 stops the cluster, and removes no member.
+# The number of members. Setting 0 stops the cluster without removing any member.
 replicas: 3
 
-# The clients' Service. It also takes clusterIP, externalTrafficPolicy, loadBalancerClass and loadBalancerSourceRanges.
+# The Service for clients. You can also set clusterIP, externalTrafficPolicy, loadBalancerClass and
+# loadBalancerSourceRanges.
 service:
   type: ClusterIP
   ports: {client: 2379}
-  # Such as {client: 32379}.
+  # Fixed node ports, such as {client: 32379}.
   nodePorts: {}
   annotations: {}
 
-# Kubernetes lets no upgrade change these; docs/operate/kubernetes.md shows how to enlarge the volumes.
+# Kubernetes does not allow an upgrade to change the storage values. To enlarge the volumes, see
+# docs/operate/kubernetes.md.
 storage:
   size: 10Gi
-  # By default the cluster's default class; "-" is none.
+  # The StorageClass. Leave empty for the default class, or set "-" for no class.
   className: ""
   annotations: {}
-# As in a StatefulSet. With {whenDeleted: Delete}, uninstalling or pruning DELETES ALL DATA, and the CAs.
+# Passed to the StatefulSet. With {whenDeleted: Delete}, uninstalling or pruning DELETES ALL DATA and the CAs.
 # With {whenScaled: Delete}, `kubectl scale --replicas=0` deletes all data too.
 persistentVolumeClaimRetentionPolicy: {}
 
@@ -55,11 +57,12 @@ resources:
   requests: {cpu: 250m, memory: 256Mi}
   limits: {memory: 2Gi}
 
-# Further settings of the members, such as ETCD_AUTO_COMPACTION_RETENTION: 1h.
-# ETCD_COMPACT_NEAR_QUOTA is true in a new installation, and an upgrade keeps it as it is, unless it is set here.
+# Additional etcd settings, as environment variables, such as ETCD_AUTO_COMPACTION_RETENTION: 1h.
+# ETCD_COMPACT_NEAR_QUOTA defaults to true in a new installation, and to the previous value in an upgrade.
 settings: {}
 
-# Additions to the members' pods, as Kubernetes writes them. extraEnvVarsSecret is the name of a Secret with variables.
+# Additions to the members' pods, in Kubernetes syntax. extraEnvVarsSecret is the name of a Secret with environment
+# variables.
 extraEnvVars: []
 extraEnvVarsSecret: ""
 extraVolumes: []
@@ -67,19 +70,19 @@ extraVolumeMounts: []
 initContainers: []
 sidecars: []
 
-# Other times and thresholds, such as {periodSeconds: 5, failureThreshold: 3}.
+# Overrides for probe timings and thresholds, such as {periodSeconds: 5, failureThreshold: 3}.
 startupProbe: {}
 livenessProbe: {}
 readinessProbe: {}
 
-# Whether members are on different nodes: preferred or required.
+# How strictly members are scheduled on different nodes: preferred or required.
 antiAffinity: preferred
-# A podAntiAffinity in it replaces antiAffinity.
+# If you set affinity.podAntiAffinity, antiAffinity is ignored.
 affinity: {}
 topologySpreadConstraints: []
 podLabels: {}
 
-# These apply to all pods of the chart.
+# The following values apply to all pods of the chart.
 podAnnotations: {}
 nodeSelector: {}
 tolerations: []
@@ -89,69 +92,75 @@ podSecurityContext:
   runAsUser: 65532
   runAsGroup: 65532
   fsGroup: 65532
-  # Otherwise every start opens all files of the volume to the group again, and waits for that.
+  # Without this policy, Kubernetes makes every file on the volume group-accessible at each pod start, which delays
+  # startup.
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
 
 clusterDomain: cluster.local
 
-# A Job that gives the pods of a chart before 0.12.0 the label that the Services select.
+# When you upgrade from a chart older than 0.12.0, this Job labels the existing pods so that the Services select them.
 preUpgradeJob:
   enabled: true
 
 tls:
-  # Where certificates come from. Choose at the installation; it cannot change later.
-  #   builtin      the members issue and renew them
-  #   certManager  cert-manager does, with issuerRef
-  #   secrets      they are in existing Secrets
+  # Where certificates come from. You cannot change the source after installation.
+  #   builtin      the members issue and renew the certificates
+  #   certManager  cert-manager issues the certificates, using issuerRef
+  #   secrets      you provide the certificates in existing Secrets
   #   none         clients are served in plaintext; members encrypt their traffic, but do not verify each other
   source: builtin
-  # With false, clients need no certificate, and none logs them in.
+  # If false, clients need no certificate, and cannot log in with a certificate.
   clientAuth: true
-  # For secrets and none: unverified or plaintext, for members without certificates. It cannot change later.
+  # With source secrets or none: how members without peer certificates connect to each other, unverified or plaintext.
+  # You cannot change this value after installation.
   peers: ""
-  # For builtin: the name of a Secret with your own client-ca.crt, client-ca.key, peer-ca.crt and peer-ca.key.
+  # With source builtin: the name of a Secret with your own client-ca.crt, client-ca.key, peer-ca.crt and peer-ca.key.
   existingCaSecret: ""
-  # For builtin and certManager: how long certificates are valid, and further host names or addresses of the servers.
+  # With source builtin or certManager: the lifetime of certificates, and additional host names or IP addresses for
+  # the server certificates.
   ttl: 90d
   serverNames: []
-  # For certManager: the issuer of the servers' and the clients' certificates, such as {name: ca, kind: ClusterIssuer}.
+  # With source certManager: the issuer of server and client certificates, such as {name: ca, kind: ClusterIssuer}.
   issuerRef: {}
-  # For secrets: the names of three Secrets with tls.crt, tls.key and ca.crt.
+  # With source secrets: the names of three Secrets, each with tls.crt, tls.key and ca.crt.
   secrets:
     server: ""
     peer: ""
     client: ""
 
 auth:
-  # The members enable authentication, and apply these roles and users, before they serve any client.
+  # If true, the members enable authentication and apply the roles and users below before serving any client.
   enabled: false
-  # Such as app: [{prefix: app/, access: readwrite}].
+  # The permissions of each role, such as app: [{prefix: app/, access: readwrite}].
   roles: {}
-  # Each user with its roles, such as shop: [app].
+  # The roles of each user, such as shop: [app].
   users: {}
-  # The name of a Secret with root's password, and its entry, by default etcd-root-password.
+  # The Secret that holds root's password, and the key within that Secret (default: etcd-root-password).
   existingSecret: ""
   existingSecretPasswordKey: ""
   # The Secrets with the passwords of users, such as shop: {name: shop-etcd, key: password}.
   passwords: {}
 
 encryption:
-  # The name of a Secret with master keys. It turns encryption at rest on.
+  # To enable encryption at rest, set the name of a Secret that holds the master keys.
   secret: ""
-  # The entries of that Secret with the current key, and with keys that are being replaced.
+  # The Secret's entries that hold the current master key and, during a key rotation, the old master keys.
   key: key
   oldKeys: []
 
 archive:
-  # Where the archive is: the name of an existing PersistentVolumeClaim, or s3://BUCKET/PREFIX.
+  # Where to store the archive (the continuous backup). Set claim to an existing PersistentVolumeClaim, or s3 to
+  # s3://BUCKET/PREFIX.
   claim: ""
   s3: ""
-  # With false, the archive is only restored from.
+  # If false, the archive agent does not run, and the archive is used only for restores.
   agent: true
-  # Variables of the agent and of a restore, such as AWS_REGION, ETCDCTL_KEEP_FOR or ETCDCTL_ENCRYPT_TO.
+  # Environment variables for the archive agent and restores, such as AWS_REGION, ETCDCTL_KEEP_FOR or
+  # ETCDCTL_ENCRYPT_TO.
   settings: {}
-  # The name of a Secret with more variables, such as AWS_SECRET_ACCESS_KEY. Its entries are also files in /etc/etcd/archive.
+  # The name of a Secret with more variables, such as AWS_SECRET_ACCESS_KEY. The Secret is also mounted at
+  # /etc/etcd/archive.
   secret: ""
   # An existing ServiceAccount with a web identity for S3.
   serviceAccountName: ""
@@ -160,25 +169,26 @@ archive:
     limits: {memory: 2Gi}
 
 restore:
-  # A new word here REPLACES ALL DATA of the cluster with that of the archive. Unset it when the restore is done.
+  # Setting a new ID starts a restore, which REPLACES ALL DATA in the cluster. Unset the ID when the restore is done.
   id: ""
-  # A snapshot in place of the archive: the name of a PersistentVolumeClaim, and the path of the file in it.
+  # To restore a snapshot instead of the archive, set a PersistentVolumeClaim and the snapshot's path on that volume.
   existingClaim: ""
   snapshotFilename: ""
-  # By default the newest change is restored.
+  # The point to restore to. Defaults to the latest change in the archive.
   toRevision: 0
   toTime: ""
   timeline: ""
-  # Raises the revision and marks it as compacted, so that clients which keep running drop their caches. 0 keeps the history.
+  # A restore raises the revision by this amount and marks the history as compacted, so that running clients drop
+  # their caches. Set 0 to keep the history.
   bumpRevision: 1000000000
   # For an encrypted archive: the name of a Secret whose entry `identity` is the private key.
   identitySecret: ""
 
-# For the Prometheus operator.
+# Create a ServiceMonitor and alert rules for the Prometheus operator.
 monitoring:
   serviceMonitor: false
   alerts: false
-  # The labels by which your Prometheus selects both.
+  # The labels that your Prometheus uses to select the ServiceMonitor and the alert rules.
   labels: {}
 
 networkPolicy:
