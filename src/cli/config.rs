@@ -91,7 +91,7 @@ fn show(current: &Launch) -> Result<Exit, Exit> {
     };
     let unit = settings.service.unit.display();
     let mut loaded = launch.load().map_err(|exit| Exit {
-        stderr: format!("{unit} does not start with its settings:\n{}", exit.stderr),
+        stderr: format!("{unit} would not start with its current settings:\n{}", exit.stderr),
         ..exit
     })?;
     let directory = launch.directory.display();

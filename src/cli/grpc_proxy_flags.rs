@@ -21,13 +21,13 @@ flags! { pub FLAGS + [HELP];
         "idle time after which a member is pinged (30s while calls are in progress, if not given)";
     DIAL_KEEPALIVE_TIMEOUT: Duration = "dial-keepalive-timeout",
         "time a member has to acknowledge a ping", default("20s");
-    DISCOVERY_SRV: String = "discovery-srv", "domain whose SRV records name the endpoints";
+    DISCOVERY_SRV: String = "discovery-srv", "domain whose SRV records list the endpoints";
     DISCOVERY_SRV_NAME: String = "discovery-srv-name", "suffix of the service name in SRV records";
     ENABLE_PPROF: bool = "enable-pprof", "serve CPU profiles under /debug/pprof/";
     ENDPOINTS: Vec<String> = "endpoints",
         "client addresses of the members", default("127.0.0.1:2379");
     ENDPOINTS_AUTO_SYNC_INTERVAL: Duration = "endpoints-auto-sync-interval",
-        "interval at which the endpoints are replaced by the member list; 0 is never";
+        "interval at which the endpoints are replaced by the member list; 0 disables this";
     ENABLE_GRPC_LOGGING: bool = "experimental-enable-grpc-logging",
         "log each call, its request and its outcome";
     LEASING_PREFIX: String = "experimental-leasing-prefix",

@@ -56,7 +56,7 @@ fn check_reloads(status: &str) -> Result<(), String> {
     let is_own_name = fs::read_to_string("/proc/self/comm").is_ok_and(|own| own.trim() == name);
     if name != "etcd" && !is_own_name {
         return Err(format!(
-            "the process is {name:?}, not etcd; give the PID of a server or an issuer"
+            "the process is {name:?}, not etcd; specify the PID of a server or an issuer"
         ));
     }
     let caught = u64::from_str_radix(field("SigCgt:"), 16).unwrap_or_default();

@@ -269,7 +269,7 @@ impl Advice {
             Self::EncryptBackups => "encrypt the backups with --encrypt-to".to_owned(),
             Self::EncryptArchive => "give `etcdctl archive run` a key with --encrypt-to".to_owned(),
             Self::StartArchive => "keep `etcdctl archive run` running".to_owned(),
-            Self::ReadBackupLog => "read the log of the backups".to_owned(),
+            Self::ReadBackupLog => "read the backup job's log".to_owned(),
             Self::Client { task, flags } => format!("run `{}`", task.command(flags)),
         }
     }

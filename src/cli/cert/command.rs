@@ -34,7 +34,7 @@ pub(crate) const TTL: Flag<String> =
     Flag::new("ttl", "Validity, such as 12h, 1d12h, 2w or 10y.").placeholder("90d");
 pub(crate) const KEY_TYPE: Flag<String> = Flag::new(
     "key-type",
-    "Type of new keys, which renewals keep. Default: the type of the old key, or else ecdsa.\n    \
+    "Type of new keys, kept on renewal. Default: the type of the old key, or else ecdsa.\n    \
      curl on CentOS 7 needs rsa.",
 )
 .placeholder("ecdsa|rsa");
@@ -112,7 +112,10 @@ pub(crate) fn warn_of_variables(command: &Command, values: &Values, env: &Enviro
         let name = variables::name("etcd", flag.name);
         let long = flag.name;
         if !values.is_given(flag) && env.get(&name).is_some_and(|text| !text.is_empty()) {
-            eprintln!("warning: {name} has no effect on `etcd {}`; give --{long}", command.path);
+            eprintln!(
+                "warning: {name} has no effect on `etcd {}`; use --{long} instead",
+                command.path
+            );
         }
     }
 }
@@ -132,9 +135,10 @@ pub(crate) fn parse(command: &Command, words: &[OsString]) -> Result<Parsed, Str
             Ok(Token::Flag { flag, value, .. }) => {
                 secret::check(flag.name, &value)?;
                 // Only boolean flags can fail validation: the others are strings or lists.
-                parsed.values.set(&flag, &value).map_err(|_| {
-                    format!("--{} is a switch; it is true or false, not {value:?}", flag.name)
-                })?
+                parsed
+                    .values
+                    .set(&flag, &value)
+                    .map_err(|_| format!("--{} must be true or false, not {value:?}", flag.name))?
             }
             Ok(Token::Argument(word)) => parsed.arguments.push(word),
             Ok(Token::Separator) => {

@@ -137,8 +137,8 @@ pub(crate) fn etcdctl(endpoints: &str, root: &Path, files: &Files) -> String {
 pub(crate) fn root_key_advice(layout: &Layout) -> Option<String> {
     let key = layout.root_key();
     let text = format!(
-        "move {} to a safe location off this machine; you need the key only for a recovery, or \
-         back at this path to replace the CAs: {}",
+        "move {} to a safe location off this machine; you need the key only for a recovery or \
+         a CA rotation (put it back for the rotation): {}",
         key.display(),
         CertTask::RotateCas(RotationStep::Start).command(layout.dir())
     );
@@ -179,7 +179,7 @@ pub(crate) fn owner(name: Option<&str>) -> Result<Option<Owner>, CommandError> {
     let Some(name) = name else { return Ok(None) };
     let known = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
     find_owner(name, &known).map(Some).ok_or_else(|| {
-        let hint = "give a user of /etc/passwd, or UID:GID";
+        let hint = "specify a user from /etc/passwd, or UID:GID";
         CommandError::Usage(format!("--owner: there is no user {name:?}; {hint}"))
     })
 }

@@ -131,11 +131,13 @@ pub(super) fn explain(error: &io::Error, url: &Url) -> (String, String) {
         ),
         io::ErrorKind::TimedOut => (
             format!("{address} does not respond"),
-            "check firewalls between here and there, and whether the machine is up".to_owned(),
+            "check firewalls between this machine and the server, and whether the \
+             server's machine is up"
+                .to_owned(),
         ),
         _ if url.host().parse::<IpAddr>().is_err() => (
             format!("{address}: {error}"),
-            "the name may not resolve here: try the address".to_owned(),
+            "the host name may not resolve on this machine: try the IP address".to_owned(),
         ),
         _ => (format!("{address}: {error}"), "check the network to that machine".to_owned()),
     }

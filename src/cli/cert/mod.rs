@@ -76,5 +76,5 @@ pub fn described(bytes: &[u8]) {
 fn unknown(name: &str) -> String {
     let known: Vec<&str> =
         GROUP.visible_subcommands().iter().map(|command| command.name()).collect();
-    format!("there is no command {name:?}; there are {}", known.join(", "))
+    format!("there is no command {name:?}; the commands are {}", known.join(", "))
 }

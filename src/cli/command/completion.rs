@@ -60,7 +60,7 @@ fn print(tool: &Tool, shell: Shell, parsed: &Parsed) -> Result<(), Failure> {
         Shell::Zsh => zsh(tool, with_descriptions),
         Shell::Fish => fish(tool, with_descriptions),
         Shell::Pwsh => {
-            let text = "completion for powershell is not offered; there are bash, zsh and fish";
+            let text = "completion for powershell is not supported; use one of bash, zsh and fish";
             return Err(Failure::new(ExitKind::BadFeature, text));
         }
     };

@@ -80,7 +80,7 @@ fn apply(changes: &[Change<'_>], args: &Args, context: &Context) -> Result<Repor
             }
         }
         if paths.is_empty() {
-            report.say("The command would edit no file.");
+            report.say("The command would not change any file.");
         }
         report.set("would_edit", paths.into());
         report.set("needs_restart", needs_restart(&installation).into());
@@ -146,7 +146,8 @@ fn check_names(changes: &[Change<'_>]) -> Result<(), CommandError> {
 
 fn find(args: &Args, context: &Context) -> Result<Installation, CommandError> {
     let Some(file) = args.get(&CONFIG_FILE) else {
-        let hint = "etcd.service is not installed; name the member's file with --config-file";
+        let hint = "etcd.service is not installed; specify the member's configuration \
+         file with --config-file";
         return service(context)?.ok_or_else(|| CommandError::Usage(hint.to_owned()));
     };
     let path = context::absolute(file)?;

@@ -264,7 +264,7 @@ fn claim(dir: &Path, owner: Option<Owner>) -> Result<Owner, CommandError> {
     }
     if resolved.path().read_dir().map_err(to_error)?.next().is_some() {
         return Err(CommandError::Failed(format!(
-            "{} is not empty, and belongs to another user than --owner; set --owner to the \
+            "{} is not empty, and belongs to a user other than --owner; set --owner to the \
              directory's owner, or specify a new directory with --pki-dir",
             dir.display()
         )));

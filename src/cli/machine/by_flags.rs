@@ -32,14 +32,14 @@ pub(super) fn member(given: Installation, context: &Context) -> Result<Installat
             return Err(CommandError::Usage(format!(
                 "the server's flags replace all settings of etcd.service, but select the \
                  service's data directory {data_dir}. To act on etcd.service, leave the flags \
-                 out; for another member, give its own --data-dir"
+                 out; for another member, pass that member's --data-dir"
             )));
         }
     }
     if has_data && given.launch.file().is_none() && !is_set("initial-advertise-peer-urls") {
         return Err(CommandError::Usage(format!(
             "{data_dir} holds a member's data, and these flags would give that member the \
-             default peer URL; give all flags of that member, including \
+             default peer URL; pass all flags of that member, including \
              --initial-advertise-peer-urls"
         )));
     }

@@ -106,8 +106,10 @@ impl<'a> Enrolment<'a> {
             }
             Err(error @ IssuerError::Unreachable(_)) => {
                 return Err(CommandError::Failed(format!(
-                    "{error}; check that etcd-issuer.service or `etcd cert serve` runs there and that its \
-                     port is open, then repeat the command; with --timeout it waits for the issuer"
+                    "{error}; check that etcd-issuer.service or `etcd cert serve` is \
+                     running on the issuer's \
+                     machine and that its port is open, then repeat the command; add \
+                     --timeout to wait for the issuer"
                 )));
             }
             // The token is not bound to these keys, so the next attempt may bring others.

@@ -91,7 +91,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         if args.on(&IF_NEEDED) {
             return without_token(args, context);
         }
-        let hint = "give the token: etcd join TOKEN; `etcd cert token create` creates one";
+        let hint = "specify the token: etcd join TOKEN; `etcd cert token create` creates one";
         return Err(CommandError::Usage(hint.to_owned()));
     };
 
@@ -130,7 +130,7 @@ fn without_token(args: &Args, context: &Context) -> Result<Report, CommandError>
         },
     };
     let create = CertTask::CreateClientToken.without_dir();
-    Err(CommandError::NeedsToken(format!("{problem}; give a token, which `{create}` creates")))
+    Err(CommandError::NeedsToken(format!("{problem}; pass a token, which `{create}` creates")))
 }
 
 /// The token of the command line, of standard input, or of a file.
@@ -152,7 +152,7 @@ pub(super) fn token(args: &Args) -> Result<Option<Token>, CommandError> {
     check_name(&token.name)?;
     if token.prepared.is_some() && args.arguments().iter().any(|word| word != "-") {
         return Err(CommandError::Usage(
-            "other users can read a command line, so give a token from `etcd prepare` with \
+            "other users can read a command line, so pass a token from `etcd prepare` with \
              --token-file"
                 .to_owned(),
         ));
@@ -171,7 +171,7 @@ fn first_line(source: impl Read) -> io::Result<String> {
 fn join_as_client(token: &Token, args: &Args, context: &Context) -> Result<Report, CommandError> {
     if args.on(&NOW) {
         return Err(CommandError::Usage(
-            "--now starts a member, and the token is for a client".to_owned(),
+            "--now starts a member, but the token is for a client".to_owned(),
         ));
     }
     let unused = [*ADDRESS, *CLIENT_URL, *CONFIG_FILE, *CONFIG_OUT, *DATA_DIR, *PEER_URL, *SAN];

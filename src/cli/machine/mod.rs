@@ -115,8 +115,9 @@ impl Machine {
             Some(unit) if unit.has_known_settings() => unit,
             Some(_) if given.is_none() => {
                 return Err(CommandError::Usage(
-                    "etcd.service runs another program, so the member's settings are not known; \
-                     stop the service, and give the member's --config-file or its flags"
+                    "etcd.service does not run the etcd binary directly, so the \
+                     member's settings are not known; \
+                     stop the service, and pass the member's --config-file or its flags"
                         .to_owned(),
                 ));
             }
@@ -334,7 +335,7 @@ impl Machine {
     pub(crate) fn check_now(&self, now: bool) -> Result<(), CommandError> {
         if now && !self.is_managed() {
             return Err(CommandError::Usage(format!(
-                "--now starts etcd.service, and no such service runs under systemd with the \
+                "--now starts etcd.service, but systemd has no such service that uses the \
                  certificates in {} and the settings in {}; leave --now out",
                 self.layout.dir().display(),
                 self.file.display()

@@ -9,7 +9,8 @@ use etcd_storage::datadir::may_hold_data;
 
 const TEXT: &str = "\
 While this file exists, compact-near-quota is true unless it is set otherwise: the server compacts
-the oldest history when the space quota is nearly used. The first start of a new cluster made it.
+the oldest history when the space quota is nearly used.
+etcd created this file when the cluster first started.
 ";
 
 /// Whether this machine has never been a member, and is to bootstrap a cluster.

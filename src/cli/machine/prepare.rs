@@ -118,7 +118,7 @@ fn parse_member(word: &str) -> Result<(String, String), CommandError> {
             Ok((name.to_owned(), host))
         }
         _ => Err(invalid(
-            "give the address or host name at which other machines reach the member, without \
+            "specify the address or host name at which other machines reach the member, without \
              scheme and port",
         )),
     }
@@ -142,7 +142,7 @@ impl Manifest {
         }
         if !(1..=MAX_MEMBERS).contains(&members.len()) {
             return Err(CommandError::Usage(format!(
-                "give 1 to {MAX_MEMBERS} members, each as NAME=ADDRESS"
+                "specify 1 to {MAX_MEMBERS} members, each as NAME=ADDRESS"
             )));
         }
         let port = args.get(&ISSUER_PORT).map_or(Some(PORT), |text| text.parse().ok());
@@ -158,7 +158,7 @@ impl Manifest {
         let Some(earlier) = read_json::<Self>(&dir.join(MANIFEST))? else {
             return match self.files(dir, Action::Made).iter().find(|step| step.path.exists()) {
                 Some(step) if !dir.join(UNFINISHED).exists() => Err(CommandError::Failed(format!(
-                    "{} already exists; name a new directory with --out",
+                    "{} already exists; choose a new directory with --out",
                     step.path.display()
                 ))),
                 _ => Ok(None),
@@ -169,7 +169,7 @@ impl Manifest {
         }
         let members = earlier.members.iter().map(|(name, address)| format!("{name}={address}"));
         Err(CommandError::Failed(format!(
-            "{} was prepared for {} with the issuer port {}. For another cluster, name a new \
+            "{} was prepared for {} with the issuer port {}. For another cluster, choose a new \
              directory with --out. To add a machine to the existing cluster, run `{}` on a member",
             dir.display(),
             members.collect::<Vec<_>>().join(" "),

@@ -45,7 +45,8 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let token = token(args)?;
     if token.as_ref().is_some_and(|token| token.role != Role::Member) {
         return Err(CommandError::Usage(
-            "the token is for a client; a member needs --role member".to_owned(),
+            "the token is for a client; a member needs a token created with --role member"
+                .to_owned(),
         ));
     }
     if token.is_none() {

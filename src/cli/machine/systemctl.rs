@@ -172,7 +172,7 @@ pub(crate) fn await_voter(timeout: Duration) -> Result<String, CommandError> {
     match wait_until_voter(timeout)? {
         Ok(status) => Ok(format!("etcd.service is {status}")),
         Err(status) => Err(CommandError::Failed(format!(
-            "etcd.service is running, but the member does not vote after {timeout:?} ({status}); \
+            "etcd.service is running, but the member is not voting after {timeout:?} ({status}); \
              the member keeps trying; see `systemctl status etcd`, and check that ports 2379, \
              2380 and 2382 are open between the members"
         ))),

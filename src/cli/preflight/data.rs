@@ -61,7 +61,7 @@ pub(super) fn check(
         Ok(file) => file.len(),
         Err(error) if error.kind() == ErrorKind::NotFound => {
             return report.refused(format!(
-                "{} {}, so etcd would convert nothing at startup: give the flags of the Go etcd, \
+                "{} {}, so etcd would convert nothing at startup: pass the flags of the Go etcd, \
                  or --pid",
                 directory.display(),
                 Phrase::NoGoData
@@ -189,14 +189,14 @@ fn differences(loaded: &Loaded, findings: &Findings, report: &mut Report) {
     if findings.members.is_some_and(|members| members > 1) {
         report.differs(
             "Go and Rust members do not work together: this member is not ready until a majority \
-             runs this binary, and writes pause once",
+             runs this binary, and writes pause once during the migration",
         );
     }
     if findings.auth_enabled != Some(false) {
         let condition = if findings.auth_enabled.is_some() { "as" } else { "if" };
         for rule in [
             "permissions are also checked in nested transactions, for leases and for previous values",
-            "a watch with --from-key needs the permission to read all keys from that key on",
+            "a watch with --from-key needs permission to read all keys from that key on",
             "only the role root may compact",
             "status, member list and alarm list need a login",
         ] {

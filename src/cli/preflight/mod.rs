@@ -22,7 +22,7 @@ use etcd_base::args::flags;
 use etcd_config::{Exit, Launch, misspelt_protections};
 
 flags! { pub(super) FLAGS + [WRITE_OUT, OUTPUT];
-    PID: String = "pid", "take the settings of this running process";
+    PID: String = "pid", "read the settings from this running process";
 }
 
 const USAGE: &str = "\
@@ -118,8 +118,8 @@ fn check(source: &Source, current: &Launch) -> Result<Report, String> {
             for (name, meant) in misspelt_protections(&source.launch.variables, &loaded.provenance)
             {
                 report.refused(format!(
-                    "{name} is ignored, so the member would run without that protection: write \
-                     {meant}, or remove it"
+                    "{name} is ignored, so the member would run without that protection: rename \
+                     the setting to {meant}, or remove it"
                 ));
             }
             source.check_same_directory(&loaded.config.member.data_dir)?;

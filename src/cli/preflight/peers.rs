@@ -108,7 +108,8 @@ async fn connect(
         let name = format!("member {} at {}", member.id, member.peer_urls.join(","));
         match reached {
             Ok(Some(cluster)) if cluster.id != own.cluster => report.refused(format!(
-                "{name} belongs to cluster {}, and this member to {}: repair the cluster first",
+                "{name} belongs to cluster {}, but this member belongs to cluster {}: \
+                 repair the cluster first",
                 cluster.id, own.cluster
             )),
             Ok(Some(cluster)) if ids != cluster.members.iter().map(|it| it.id).collect() => {
@@ -119,7 +120,7 @@ async fn connect(
             }
             Ok(_) => {}
             Err(failure) if failure.is_refusal && !has_tls => report.unchecked(format!(
-                "the connection to {name}: {}; give the server's peer TLS flags",
+                "the connection to {name}: {}; pass the server's peer TLS flags",
                 failure.reason
             )),
             Err(failure) if failure.is_refusal => report.refused(format!(

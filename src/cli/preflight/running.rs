@@ -223,7 +223,7 @@ fn note_status(status: &StatusResponse, findings: &mut Findings, report: &mut Re
     );
     if !(Minor::read("3.3")..=Minor::read("3.7")).contains(&Minor::read(version)) {
         report.refused(format!(
-            "etcd {version} is not among the releases 3.3 to 3.7, whose data can be converted"
+            "etcd {version} is not supported: only data from releases 3.3 to 3.7 can be converted"
         ));
     }
     // etcd 3.3 does not report the size in use.

@@ -36,7 +36,7 @@ impl Source {
         match server_processes().as_slice() {
             [process] => Self::of_process(*process),
             [] => Err(format!(
-                "{without_unit}, and no etcd process is running: give the server's flags"
+                "{without_unit}, and no etcd process is running: pass the server's flags"
             )),
             several => Err(format!(
                 "{without_unit}, and several etcd processes are running: choose one of \
@@ -48,7 +48,8 @@ impl Source {
     pub(super) fn of_process(process: u32) -> Result<Self, String> {
         let unreadable = |error| {
             format!(
-                "cannot read the settings of process {process}: {error}; if it runs, run this as root"
+                "cannot read the settings of process {process}: {error}; if the process \
+                 is running, run this as root"
             )
         };
         let launch =
@@ -78,7 +79,7 @@ impl Source {
         }
         Err(format!(
             "{} refers to a different directory inside process {process}: run this command in \
-             the process's container, or give its flags with the paths of this machine",
+             the process's container, or pass its flags with the paths of this machine",
             own.display()
         ))
     }

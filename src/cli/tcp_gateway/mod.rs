@@ -26,7 +26,7 @@ use etcd_net::client::{Resolver, Service};
 use etcd_net::transport::{Material, dial_as};
 
 flags! { pub(super) FLAGS + [HELP];
-    DISCOVERY_SRV: String = "discovery-srv", "domain whose SRV records name the endpoints";
+    DISCOVERY_SRV: String = "discovery-srv", "domain whose SRV records list the endpoints";
     DISCOVERY_SRV_NAME: String = "discovery-srv-name", "suffix of the service name in SRV records";
     ENDPOINTS: Vec<String> = "endpoints",
         "client addresses of the members", default("127.0.0.1:2379");

@@ -25,7 +25,7 @@ pub fn master_keys(values: &Values) -> Result<MasterKeys, Failure> {
     // An empty value is what an unset shell variable leaves, and must not mean plaintext.
     if values.given(&KEY) == Some("") {
         return Err(Failure::bad_args(
-            "--encryption-key is empty: name a key, or leave the flag out",
+            "--encryption-key is empty: specify a key, or leave the flag out",
         ));
     }
     let old_keys = if values.declares(&OLD_KEYS) { values.get(&OLD_KEYS) } else { Vec::new() };
@@ -46,7 +46,9 @@ pub fn recipients(values: &Values) -> Result<Recipients, Failure> {
     let keys = values.get(&ENCRYPT_TO);
     // As from `--encrypt-to=$KEY` with an unset variable, which must not turn encryption off.
     if keys.is_empty() && values.is_given(&ENCRYPT_TO) {
-        return Err(Failure::bad_args("--encrypt-to is empty: give a public key, or leave it out"));
+        return Err(Failure::bad_args(
+            "--encrypt-to is empty: specify a public key, or omit the flag",
+        ));
     }
     Recipients::parse(&keys).map_err(|why| Failure::bad_args(format!("--encrypt-to: {why}")))
 }

@@ -15,7 +15,8 @@ flags! { pub(super) GLOBAL;
         "etcd version whose output format to use: 3.5 or 3.7; also ETCDUTL_EMULATED_VERSION",
         default("3.5");
     TIMEOUT: Duration = "timeout",
-        "time to wait for the lock of a running member, 0 for ever (default: no wait; 10s at 3.7)";
+        "time to wait for the lock of a running member, 0 for no limit (default: no \
+         wait; 10s in 3.7 mode)";
     WRITE_OUT: String = "write-out", "output format: fields, json, protobuf, simple or table",
         default("simple"), short('w');
 }

@@ -43,7 +43,7 @@ pub fn bump(values: &Values) -> Result<i64, Failure> {
         Failure::bad_args(format!("--bump-revision={bump} exceeds the largest possible revision"))
     })?;
     if (bump > 0) != values.get(&MARK_COMPACTED) {
-        let text = "--bump-revision and --mark-compacted need each other: \
+        let text = "--bump-revision and --mark-compacted must be used together: \
                     --mark-compacted required if --revision-bump > 0";
         return Err(Failure::bad_args(text));
     }

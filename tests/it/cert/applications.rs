@@ -138,7 +138,7 @@ fn a_directory_that_the_user_cannot_have_is_refused_before_the_token_is_spent() 
     let token = host.token("app");
     fs::create_dir_all(host.path("private/other")).unwrap();
     chmod(&host.path("private"), 0o700);
-    assert_refused(&host.join(&token, "private"), "belongs to another user");
+    assert_refused(&host.join(&token, "private"), "belongs to a user other than");
     assert_refused(&host.join(&token, "private/pki"), "access to the parent directories");
     assert_eq!(host.join(&token, host.cas.path("").to_str().unwrap()).code, Some(2));
     host.join(&token, "pki").good();

@@ -331,7 +331,11 @@ fn renewal_touches_only_what_is_due() {
     certs.run(&["revoke", "admin", "--accept-loss=access"]).good();
     std::fs::write(&broken, good).unwrap();
     let unknown = certs.run(&["renew", "nobody"]);
-    assert!(unknown.stderr.contains("there are server, peer, clients/admin"), "{}", unknown.stderr);
+    assert!(
+        unknown.stderr.contains("certificates: server, peer, clients/admin"),
+        "{}",
+        unknown.stderr
+    );
 }
 
 #[test]

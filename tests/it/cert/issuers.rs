@@ -384,7 +384,7 @@ fn a_lost_issuers_certificate_is_shown_before_new_cas_sign_and_does_not_survive_
 
     assert_refused(&rotate(&early), "changed since they were reviewed");
     let status = rotate("status").good().stdout;
-    assert!(status.contains("the old ones sign"), "{status}");
+    assert!(status.contains("the old CAs sign"), "{status}");
     let line = status.lines().find(|line| line.contains("of \"root\"")).unwrap();
     first.etcd(&format!("cert revoke {}", line.split_whitespace().nth(2).unwrap())).good();
     let shown = rotate(&review()).good().stderr;

@@ -57,7 +57,7 @@ pub(super) fn remove(member: &Machine, at: &Machine, voters: usize) {
 fn doctor_names_a_removed_member_until_it_has_left() {
     let [first, second, mut third] = Machine::three(&[]);
     assert!(!doctor(&first).contains("former-member"));
-    assert_refused(&first.with_quorum("cert leave m1"), "no issuer of another machine");
+    assert_refused(&first.with_quorum("cert leave m1"), "no issuer on another machine");
     assert_refused(&first.with_quorum("cert leave admin"), "no record of a member certificate");
     let host = first.certs.name_of("peer.crt");
     assert_refused(

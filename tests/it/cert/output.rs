@@ -39,7 +39,7 @@ fn every_command_has_help() {
     assert_eq!(run(&[]).code, Some(2));
     let unknown = run(&["rotate"]);
     assert_eq!(unknown.code, Some(2));
-    assert!(unknown.stderr.contains("there are init, serve"), "{}", unknown.stderr);
+    assert!(unknown.stderr.contains("commands are init, serve"), "{}", unknown.stderr);
 }
 
 #[test]

@@ -35,7 +35,7 @@ fn a_member_and_an_application_wait_for_the_issuer_and_then_need_no_token() {
     let of_app = format!("join {} {APPLICATION}", first.etcd(&create).good().stdout);
     let probe = format!("join --if-needed {APPLICATION}");
     assert_needs_token(&app.etcd(&probe), "no client has joined");
-    assert_refused(&app.etcd(&of_app), "with --timeout it waits");
+    assert_refused(&app.etcd(&of_app), "add --timeout to wait");
 
     let joins = [(&second, &of_member), (&app, &of_app)].map(|(machine, words)| {
         let mut join =

@@ -172,7 +172,7 @@ async fn an_imported_member_among_go_peers_says_so_and_a_foreign_log_draws_a_war
     set_aside(&cluster, 1);
     assert_says(
         &import(&cluster, 1, &old),
-        "acknowledged writes that only they have are NOT imported",
+        "acknowledged writes that only the other members have are NOT imported",
     );
 }
 

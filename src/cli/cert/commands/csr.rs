@@ -25,7 +25,7 @@ pub(crate) static CSR: Command = Command {
         "\
 Use this to keep a private key on the machine that uses it. The CSR is signed on the machine with the
 CA (`etcd cert sign`); only public files travel between the machines. An existing key is used again.
-The CSR of a server or peer has this machine's names as SANs, found as `etcd init` finds them.",
+The CSR of a server or peer has this machine's names as SANs, detected as in `etcd init`.",
     example: "cert csr peer db2 --san 10.0.0.6",
     flags: CSR_FLAGS,
     run: Some(|_, parsed, env| perform(request, parsed, env)),
@@ -47,7 +47,7 @@ flags! { SIGN_FLAGS + [TTL, FORCE];
 pub(crate) static SIGN: Command = Command {
     description: "\
 The first argument sets the certificate's purpose, whatever the CSR requests. The SANs are those of
-the CSR, and are printed; --san gives others instead. The certificate is written beside the CSR.",
+the CSR, and are printed; --san overrides them. The certificate is written beside the CSR.",
     example: "cert sign peer peer.csr",
     flags: SIGN_FLAGS,
     run: Some(|_, parsed, env| perform(sign, parsed, env)),
@@ -60,7 +60,7 @@ the CSR, and are printed; --san gives others instead. The certificate is written
 
 pub(crate) fn request(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let [kind, name] = args.rest.as_slice() else {
-        let hint = "give the certificate's kind and name: etcd cert csr server|peer|client NAME";
+        let hint = "specify the certificate's kind and name: etcd cert csr server|peer|client NAME";
         return Err(CommandError::Usage(hint.to_owned()));
     };
     let purpose = context::purpose(kind)?;
@@ -135,7 +135,8 @@ fn write_request(
     let key = match Key::read(key_path)? {
         Some(key) if !key.satisfies(key_type) => {
             return Err(CommandError::Failed(format!(
-                "{} is not of the type in --key-type, and may be in use: move it away, or name \
+                "{} has a different type than --key-type, and may be in use: move the \
+                 key away, or choose \
                  another directory with --out",
                 key_path.display()
             )));
@@ -172,7 +173,7 @@ fn write_request(
 
 pub(crate) fn sign(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let [kind, file] = args.rest.as_slice() else {
-        let hint = "give the certificate's kind and the CSR file: etcd cert sign \
+        let hint = "specify the certificate's kind and the CSR file: etcd cert sign \
             server|peer|client FILE.csr";
         return Err(CommandError::Usage(hint.to_owned()));
     };
@@ -191,7 +192,8 @@ pub(crate) fn sign(args: &Args, context: &Context) -> Result<Report, CommandErro
         && let Some(host) = request.hosts.iter().find(|host| is_reserved(host))
     {
         return Err(CommandError::Failed(format!(
-            "{} requests {host:?}, but names in etcd.invalid identify members and issuers; list \
+            "{} requests {host:?}, but names in etcd.invalid are reserved for members \
+             and issuers; list \
              the certificate's names with --san",
             csr.display()
         )));

@@ -14,7 +14,7 @@ flags! { FLAGS + [FORCE];
 pub(crate) static COMMAND: Command = Command {
     description: "\
 The certificate, which is all a client needs to trust servers, goes to standard output, or to the
-file --out names; its fingerprints go to standard error.",
+file given by --out; its fingerprints go to standard error.",
     example: "cert export-trust > ca.crt",
     flags: FLAGS,
     run: Some(|_, parsed, env| perform(run, parsed, env)),

@@ -51,7 +51,8 @@ cert issue client backup --ttl 30d",
 
 pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let [kind, name] = args.rest.as_slice() else {
-        let hint = "give the certificate's kind and name: etcd cert issue server|peer|client NAME";
+        let hint =
+            "specify the certificate's kind and name: etcd cert issue server|peer|client NAME";
         return Err(CommandError::Usage(hint.to_owned()));
     };
     let purpose = context::purpose(kind)?;
@@ -126,7 +127,8 @@ fn issuer(pki: &Pki, purpose: Purpose, args: &Args) -> Result<Option<IssuerAddre
     }
     if purpose == Purpose::Client {
         return Err(CommandError::Usage(format!(
-            "--issuer is for servers and members; a client that renews by itself joins with a \
+            "--issuer is for servers and members; to renew a client's certificate \
+             automatically, join with a \
              token: {}",
             CertTask::CreateClientToken.command(pki.layout().dir())
         )));

@@ -31,7 +31,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         (Some("remove"), false) => Some(false),
         (Some("list"), true) => None,
         _ => {
-            let hint = "give a subcommand: etcd cert names add NAME…, remove NAME… or list";
+            let hint = "specify a subcommand: etcd cert names add NAME…, remove NAME… or list";
             return Err(CommandError::Usage(hint.to_owned()));
         }
     };
@@ -57,7 +57,8 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     report.set("names", all.into());
     if is_present.is_some() {
         report.note_next(&[format!(
-            "members that reach an issuer renew within 15 seconds; to check: {}",
+            "members that can reach an issuer renew their certificates within 15 \
+             seconds; to check: {}",
             CertTask::List.command(layout.dir())
         )]);
     }

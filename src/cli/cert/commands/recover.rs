@@ -64,7 +64,7 @@ step instead, run this command with --trust, and then `etcd init` and `etcd reco
 fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let [path] = args.rest.as_slice() else {
         return Err(CommandError::Usage(
-            "name the saved key: etcd cert recover ROOT-KEY".to_owned(),
+            "specify the saved root key: etcd cert recover ROOT-KEY".to_owned(),
         ));
     };
     let key = Key::read(path.as_ref())?;
@@ -77,7 +77,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         let dir = layout.ca_dir();
         return Err(CommandError::Failed(format!(
             "{} holds CA keys; if they are outdated or belong to another CA, move the directory \
-             away and repeat the command. On a new machine, --force sets them aside with their \
+             away and repeat the command. On a new machine, --force sets the keys aside with their \
              certificates",
             dir.display()
         )));

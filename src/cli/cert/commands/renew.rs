@@ -361,7 +361,7 @@ fn selected(layout: &Layout, args: &Args) -> Result<Vec<(String, Files)>, Comman
         if !all.iter().any(|(stem, _)| is_called(stem, name)) {
             let known: Vec<&str> = all.iter().map(|(stem, _)| stem.as_str()).collect();
             return Err(CommandError::Failed(format!(
-                "there is no certificate {name:?} in {}; there are {}",
+                "there is no certificate {name:?} in {}; available certificates: {}",
                 layout.dir().display(),
                 known.join(", ")
             )));

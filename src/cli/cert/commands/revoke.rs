@@ -49,7 +49,7 @@ pub(crate) const PROXY_ADVICE: &str = "copy client.crl to each proxy that neithe
 
 pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let [which] = args.rest.as_slice() else {
-        let hint = "name the certificate: etcd cert revoke SERIAL|NAME|FILE";
+        let hint = "specify the certificate: etcd cert revoke SERIAL|NAME|FILE";
         return Err(CommandError::Usage(hint.to_owned()));
     };
     let machine = local_member::machine(args, context)?;

@@ -63,7 +63,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let [verb] = args.rest.as_slice() else {
         return Err(CommandError::Usage(
-            "give a subcommand: start, status, finish or abort".to_owned(),
+            "specify a subcommand: start, status, finish or abort".to_owned(),
         ));
     };
     match verb.as_str() {
@@ -174,7 +174,7 @@ impl Rotation {
                 let start = self.command(RotationStep::Start);
                 let hint = format!("`{start}` continues the CA rotation, and `abort` cancels it");
                 return Err(CommandError::Failed(format!(
-                    "the old CAs still sign, so they cannot be dropped; {hint}"
+                    "the old CAs still sign certificates, so they cannot be dropped; {hint}"
                 )));
             }
             Phase::Reissuing => {
@@ -263,8 +263,8 @@ impl Rotation {
         let Trusted { generation, phase } = view.trusted;
         let summary = match phase {
             Phase::Settled => "no CA is being replaced",
-            Phase::Trusting => "old and new CAs are trusted, the old ones sign",
-            Phase::Reissuing => "old and new CAs are trusted, the new ones sign",
+            Phase::Trusting => "old and new CAs are trusted, the old CAs sign certificates",
+            Phase::Reissuing => "old and new CAs are trusted, the new CAs sign certificates",
             Phase::Finishing => "the new CAs are being installed instead of the old ones",
         };
         report.say(format!("{summary} (generation {generation})"));

@@ -29,8 +29,8 @@ pub(crate) static COMMAND: Command = Command {
 Lists every certificate and revocation list of the directory; or the files named; or, with
 --endpoints, the certificates that servers present, for which no client certificate is needed.
 For a directory it also checks that each issuer in issuer.json responds.
-`renew` means that a renewal is overdue, or a CA is due. Exit code: 0 all is well, 1 something needs
-attention, 2 something has expired.",
+`renew` means that a renewal is overdue, or a CA is due for replacement.
+Exit code: 0 all is well, 1 something needs attention, 2 something has expired.",
     example: "cert status
 cert status --endpoints https://db1:2379,https://db2:2379 --output json",
     flags: FLAGS,
@@ -195,7 +195,7 @@ fn dates(info: &CertificateInfo, context: &Context) -> (String, i32) {
     if now > info.not_after {
         ("expired".to_owned(), EXPIRED)
     } else if now < info.not_before {
-        ("not valid yet: compare the clocks".to_owned(), WARN)
+        ("not valid yet: check the clocks of this machine and the issuer".to_owned(), WARN)
     } else if now >= renew_at {
         ("renew".to_owned(), WARN)
     } else {
@@ -360,7 +360,7 @@ fn missing_usage(stem: &str, leaf: &CertificateInfo) -> Option<String> {
     } else {
         return None;
     };
-    Some(format!("lacks the key usage {missing}: put the right certificate here"))
+    Some(format!("lacks the key usage {missing}: replace the certificate"))
 }
 
 /// A problem of a leaf certificate other than its dates: revocation, or its key file.

@@ -77,7 +77,7 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
             revoke(args, context, id)
         }
         _ => {
-            let hint = "give a subcommand: etcd cert token create|list|revoke ID";
+            let hint = "specify a subcommand: etcd cert token create|list|revoke ID";
             Err(CommandError::Usage(hint.to_owned()))
         }
     }

@@ -53,7 +53,7 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         }
         (false, [url]) => server(url, args, context),
         _ => {
-            let hint = "name a server or a key pair: etcd cert verify URL, or etcd cert verify \
+            let hint = "specify a server or a key pair: etcd cert verify URL, or etcd cert verify \
                 --pair CERT KEY";
             Err(CommandError::Usage(hint.to_owned()))
         }
@@ -113,7 +113,8 @@ fn protocol(probe: &ProbeResult, url: &Url, checks: &mut Checklist) {
         Some(HandshakeFailure::Silent) if !shook => checks.fail(
             "protocol",
             "the server accepts the connection but does not respond",
-            "something else may listen there, or the server is stuck: check its log",
+            "another program may be listening on that port, or the server is stuck: \
+             check the server's log",
         ),
         Some(HandshakeFailure::Closed) if !shook => checks.fail(
             "protocol",
@@ -123,11 +124,11 @@ fn protocol(probe: &ProbeResult, url: &Url, checks: &mut Checklist) {
         Some(HandshakeFailure::Other(why)) if !shook => checks.fail(
             "protocol",
             why.clone(),
-            "check the server's log: it says why it refused",
+            "check the server's log for the reason for the rejection",
         ),
         _ if !handshake::is_https(url) => checks.fail(
             "protocol",
-            "the URL says http and the server speaks TLS",
+            "the URL uses http, but the server speaks TLS",
             "use https:// in the endpoint",
         ),
         _ => {
@@ -270,7 +271,7 @@ fn client(
         (Some(fault), true) => checks.fail(
             name,
             format!("the server requested a certificate and then ended the connection ({fault:?})"),
-            "the server's log has the reason in a line `rejected connection`",
+            "search the server's log for `rejected connection` to find the reason",
         ),
         (Some(fault), false) => checks.fail(
             name,
@@ -316,13 +317,14 @@ fn refusal_reason(
     }
     if !leaf.connects {
         let text =
-            format!("{name:?} is not for clients: it was made for a server, or lacks clientAuth");
+            format!("{name:?} is not for clients: it was issued for a server, or lacks clientAuth");
         return (text, format!("present a client's certificate: {another}"));
     }
     let is_taken = |info: &CertificateInfo| takes.contains(&info.issuer);
     if !takes.is_empty() && !presented.iter().any(is_taken) {
         let text = format!(
-            "it was issued by {issuer:?}, and the server accepts only certificates from {takes:?}"
+            "the certificate was issued by {issuer:?}, and the server accepts only \
+             certificates from {takes:?}"
         );
         let fix = "present a certificate from an accepted CA, or add this certificate's CA to \
             the server's --trusted-ca-file";
@@ -351,7 +353,7 @@ fn refusal_reason(
         ),
         _ => (
             "local checks found no problem with the certificate".to_owned(),
-            "the server's log has the reason in a line `rejected connection`".to_owned(),
+            "search the server's log for `rejected connection` to find the reason".to_owned(),
         ),
     }
 }
@@ -371,7 +373,7 @@ fn pair(
             chain
         }
         Err(error) => {
-            let fix = "name the certificate first, in PEM, and then its key";
+            let fix = "pass the certificate first, in PEM, and then its key";
             checks.fail("certificate", error.to_string(), fix);
             Vec::new()
         }
@@ -433,7 +435,7 @@ fn private_key(certificate: &Path, path: &Path, context: &Context, checks: &mut 
         Err(why) => checks.fail(
             "key",
             why.to_string(),
-            "name the certificate first and then its key, and run this as the server's user",
+            "pass the certificate first and then its key, and run this as the server's user",
         ),
     }
     if !path.exists() {

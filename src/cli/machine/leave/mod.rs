@@ -58,7 +58,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let Some(name) = args.rest.first().filter(|name| args.rest.len() == 1 && !name.is_empty())
     else {
-        return Err(CommandError::Usage("name one member: etcd leave NAME".to_owned()));
+        return Err(CommandError::Usage("specify one member: etcd leave NAME".to_owned()));
     };
     let timeout = args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
     args.consent()?;
@@ -81,7 +81,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         (_, Some(config)) => client_urls(config, voters.as_ref(), name),
         (_, None) => {
             return Err(CommandError::Usage(format!(
-                "{} does not exist, so the cluster's endpoints are unknown; give --endpoints or \
+                "{} does not exist, so the cluster's endpoints are unknown; pass --endpoints or \
                  --config-file",
                 machine.file.display()
             )));
@@ -231,7 +231,7 @@ impl Departure<'_> {
         let explain = |error: IssuerError| match error {
             IssuerError::Refused(why) => format!("{state}, because {why}"),
             IssuerError::Unreachable(_) => format!(
-                "{state}: {error}. Start an issuer on another machine than {:?}, or run {} if no \
+                "{state}: {error}. Start an issuer on a machine other than {:?}, or run {} if no \
                  issuer is left, and repeat the command",
                 self.name,
                 CertTask::RecoverCas.elsewhere(layout.dir())

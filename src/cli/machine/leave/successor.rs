@@ -93,7 +93,8 @@ impl Departure<'_> {
         lines.extend(done.warnings.iter().cloned());
         if !done.exposure.is_empty() {
             lines.push(format!(
-                "If the earlier machine had the CA keys, and its disk may be in other hands, \
+                "If the earlier machine had the CA keys, and its disk may be accessible \
+                 to someone else, \
                  replace the CAs. Begin on a machine that has the CA keys: {}",
                 CertTask::RotateCas(RotationStep::Status).elsewhere(dir)
             ));

@@ -103,7 +103,7 @@ impl Departure<'_> {
                     .to_owned()
             });
             return Err(CommandError::Failed(format!(
-                "no issuer of another machine responds. {remedy}"
+                "no issuer on another machine is responding. {remedy}"
             )));
         }
         Ok(poll.revoked_serials()?)

@@ -102,8 +102,8 @@ impl Member<'_> {
         }
         if !self.machine.is_set_up() || !layout.root().exists() {
             return Err(needs_token(format!(
-                "this machine has no member's files in {}. If the member has its settings \
-                 elsewhere, give its --config-file or its flags. Otherwise the machine needs \
+                "this machine has no member files in {}. If the member has its settings \
+                 elsewhere, pass its --config-file or its flags. Otherwise the machine needs \
                  certificates",
                 layout.dir().display()
             )));

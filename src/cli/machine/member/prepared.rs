@@ -137,7 +137,7 @@ impl Member<'_> {
         match urls.iter().find(|url| !url.host().eq_ignore_ascii_case(host)) {
             Some(url) => Err(CommandError::Failed(format!(
                 "the token is for {name:?} at {host}, and this machine has the peer URL {url}; give \
-                 each machine its own token, or name that address with --address"
+                 each machine its own token, or specify that address with --address"
             ))),
             None => Ok(()),
         }
@@ -217,7 +217,7 @@ fn await_voters(config: &Config, size: usize, args: &Args) -> Result<(), Command
         if !context::block_on(waiting.pause(&state))? {
             return Err(CommandError::Failed(format!(
                 "this member has joined, but after {:?} only {state}; see the command's output on \
-                 the other machines, and repeat it there",
+                 the other machines, and repeat the command on those machines",
                 waiting.timeout
             )));
         }

@@ -195,7 +195,7 @@ impl Member<'_> {
                 };
                 self.report.code = 1;
                 self.report.warn(format!(
-                    "etcd.service is running, but the member does not vote ({status}). If the \
+                    "etcd.service is running, but the member is not voting ({status}). If the \
                      other members are down, start or repair them; if they refuse this machine's \
                      certificate, {remedy}"
                 ));

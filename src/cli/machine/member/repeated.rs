@@ -72,7 +72,7 @@ impl Member<'_> {
             }
         }
         if let Some(key) = self.machine.changed(&self.settings)?.first() {
-            return lacking(&format!("this member's {key} needs to change"));
+            return lacking(&format!("this member's setting {key} needs to change"));
         }
         let wanted = self.hosts()?.map(|(purpose, hosts)| (layout.pair(purpose, ""), hosts));
         if let Some(problem) = certificate_problem(layout, &wanted, self.args, self.context)? {
@@ -164,7 +164,7 @@ impl Member<'_> {
             )
         } else {
             format!(
-                "{problem}; give a token, which `etcd cert token create` or `etcd prepare` creates"
+                "{problem}; pass a token, which `etcd cert token create` or `etcd prepare` creates"
             )
         })
     }

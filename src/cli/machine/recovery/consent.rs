@@ -47,7 +47,7 @@ pub(super) fn losses(
         }
         if is_new_machine && matches!(objection, Objection::Refuses(_)) {
             let remedy = "This new machine has no certificate to query that server. If the server is a \
-                 member of this cluster, recover there";
+                 member of this cluster, run the recovery on that server";
             plan.harm(Harm::Data, format!("{objection}. {remedy}"));
             continue;
         }

@@ -61,7 +61,7 @@ impl DiskSpace {
         let missing = self.needed.get().checked_sub(self.free).unwrap_or(self.free);
         CommandError::Failed(format!(
             "the disk of {} has {} MB free, which is too little for the copies that a recovery \
-             makes ({error}). No data was lost. Free {} MB there, and repeat the command",
+             creates ({error}). No data was lost. Free {} MB on that disk, and repeat the command",
             self.dir.display(),
             self.free / MEGABYTE,
             missing / MEGABYTE + 1

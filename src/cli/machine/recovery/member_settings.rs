@@ -12,7 +12,7 @@ use etcd_installation::{Advice, CertTask, Certificates};
 pub(super) fn usable_config(machine: &Machine) -> Result<Config, CommandError> {
     if !machine.is_set_up() {
         return Err(CommandError::Failed(format!(
-            "neither etcd.service nor {} has the member's settings; give its --config-file or \
+            "neither etcd.service nor {} has the member's settings; pass its --config-file or \
              its flags. On a new machine after the loss of all members, add --root-key",
             machine.file.display()
         )));
@@ -81,7 +81,7 @@ pub(super) fn take_master_key(
     }
     if let Some(KeySource::Credential(name)) = &encryption.key {
         return Err(CommandError::Usage(format!(
-            "the member's master key is the systemd credential {name}; name its file with \
+            "the member's master key is the systemd credential {name}; specify the key file with \
              --encryption-key"
         )));
     }

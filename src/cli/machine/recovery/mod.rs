@@ -59,7 +59,7 @@ pub(crate) static COMMAND: Command = Command {
 Makes this machine the only member of its cluster, and starts etcd.service. Run it on one machine, and
 then `etcd rejoin` on each of the others. The data comes from this machine's store, from BACKUP (a
 snapshot file, or a copy of a data directory), or from --archive.
-Without etcd.service, stop the member, and give its --config-file or all of its flags.
+Without etcd.service, stop the member, and pass its --config-file or all of its flags.
 
 If all machines are lost, run the command on a new machine with --root-key, --name and --address.
 The command then also restores the CAs, revocations, shared server names and cluster settings from

@@ -26,7 +26,8 @@ pub(super) struct NewMachine {
 }
 
 pub(super) fn root_key(args: &Args) -> Result<Key, CommandError> {
-    let empty = || CommandError::Usage("--root-key is empty: name the saved root.key".to_owned());
+    let empty =
+        || CommandError::Usage("--root-key is empty: specify the saved root.key".to_owned());
     let path = args.get(&ROOT_KEY).ok_or_else(empty)?;
     let key = Key::read(path.as_ref())?;
     key.ok_or_else(|| CommandError::Failed(format!("{path}: there is no such file")))
@@ -104,14 +105,15 @@ impl NewMachine {
 fn check(config: &Config, machine: &Machine) -> Result<(), CommandError> {
     if let Some(url) = config.member.listen_peer_urls.iter().find(|url| is_foreign(url)) {
         return Err(CommandError::Usage(format!(
-            "this machine does not have the address of {url}; give this machine's address with \
+            "this machine does not have the address of {url}; specify this machine's address with \
              --address"
         )));
     }
     let mut files = config.client_tls.cert_file.iter().chain(&config.peer_tls.cert_file);
     match files.find(|file| !file.starts_with(machine.layout.dir()) && !file.exists()) {
         Some(file) => Err(CommandError::Failed(format!(
-            "the settings name {}, which does not exist; put that certificate in place, or name \
+            "the settings refer to {}, which does not exist; put that certificate in \
+             place, or specify \
              its directory with --pki-dir",
             file.display()
         ))),

@@ -60,7 +60,7 @@ impl Source {
         if let Some(flag) =
             flags.iter().find(|flag| args.is_given(flag) && args.get(flag).is_none())
         {
-            return usage(format!("--{} is empty: give a value, or leave it out", flag.name));
+            return usage(format!("--{} is empty: specify a value, or omit the flag", flag.name));
         }
         let moment = flags
             .iter()
@@ -75,7 +75,7 @@ impl Source {
             }
             ([], None, None) => Ok(Self::Store),
             ([path], None, None) => Ok(Self::Backup(context::absolute(path)?)),
-            _ => usage("name one source: a backup, or --archive".to_owned()),
+            _ => usage("specify one source: a backup, or --archive".to_owned()),
         }
     }
 
@@ -125,8 +125,8 @@ impl SourceReader<'_> {
             }
             Source::Backup(path) if path.is_dir() => {
                 return Err(CommandError::Failed(format!(
-                    "{} is not a data directory: name a snapshot file or a directory that holds \
-                     `member`, or give an archive with --archive",
+                    "{} is not a data directory: specify a snapshot file or a directory that holds \
+                     `member`, or select an archive with --archive",
                     path.display()
                 )));
             }
@@ -138,7 +138,7 @@ impl SourceReader<'_> {
                         return Err(CommandError::Failed(format!(
                             "{} is truncated, or has no checksum. If it is the Go etcd's \
                              member/snap/db, run `etcdutl snapshot restore --skip-hash-check`, \
-                             and name the directory that this command creates",
+                             and pass the directory that this command creates",
                             path.display()
                         )));
                     }

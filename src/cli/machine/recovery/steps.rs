@@ -93,7 +93,7 @@ impl Recovery {
         let claim = if given.dry_run { RecoveryDir::for_dry_run } else { RecoveryDir::claim };
         let dir = match claim(&config.member.data_dir, config.member.wal_dir.as_deref()) {
             Err(StorageError::Locked { .. }) => {
-                return Err(failed(&"another `etcd recover` runs on this machine"));
+                return Err(failed(&"another `etcd recover` is running on this machine"));
             }
             claimed => claimed.map_err(|error| space.explain(&error))?,
         };

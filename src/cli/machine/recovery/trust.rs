@@ -25,7 +25,7 @@ use etcd_pki::certs::{
 };
 
 const UNRELATED_KEY: &str = "\
---root-key has signed none of the backup's CAs, so nothing was changed. Give the root.key of this \
+--root-key has signed none of the backup's CAs, so nothing was changed. Use the root.key of this \
 cluster. If the CAs were replaced after the backup, use a later backup, or add --trust with the \
 certificate file of a client that has renewed since. If another cluster has written to an archive \
 since, add --timeline";
@@ -237,7 +237,7 @@ impl Restoration {
         let Vouched { fit, client_cas, refused_cas, revoked, .. } = &self.vouched;
         if *fit == RootFit::Replaced {
             let why = "this root CA was replaced before the backup, so clients with the newer \
-                       ca.crt would need this machine's ca.crt. Give the root.key that was saved \
+                       ca.crt would need this machine's ca.crt. Use the root.key that was saved \
                        after the replacement";
             plan.harm(Harm::Access, why);
         }
@@ -338,7 +338,7 @@ pub(super) fn advice(machine: &Machine) -> Vec<String> {
             CertTask::RenewAtNewIssuer.line_elsewhere(dir)
         ),
         format!(
-            "if the lost disks may be in other hands, replace the CAs:\n{}",
+            "if the lost disks may be accessible to someone else, replace the CAs:\n{}",
             CertTask::RotateCas(RotationStep::Start).command(dir)
         ),
     ]);

@@ -28,7 +28,8 @@ pub(super) static VERIFY: Command = Command {
     flags: FLAGS,
     arguments: Arguments::Any,
     run: Some(|_, parsed, _| verify(parsed)),
-    description: "Checks the hash chain of an audit log. Names the first line that was changed or\n\
+    description: "Checks the hash chain of an audit log. Prints the first line that was \
+     changed or\n\
                   removed, and then exits with 1. A single file is read after its rotated files;\n\
                   several are read in the order of their lines, and - is standard input.\n\
                   Only --anchor can show that the end was truncated or the chain rewritten.",
@@ -121,7 +122,7 @@ fn text(report: &Report) -> String {
         (report.empty_files, "files that contain no audit log lines"),
         (report.foreign_lines, "lines of other programs, not checked"),
         (first_seq - 1, "earlier lines that are not in these files"),
-        (report.new_chains, "restarts with a new chain, before which lines could be missing"),
+        (report.new_chains, "restarts with a new chain (earlier lines could be missing)"),
         (report.crashes, "restarts without a preceding Stop line"),
         (report.torn_writes, "incomplete writes"),
         (report.dropped_lines, "lines that the server dropped"),

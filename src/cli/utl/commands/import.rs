@@ -38,7 +38,7 @@ pub(in crate::utl) static COMMAND: Command = Command {
     description: "Creates a new data directory from the directory of a stopped member of the Go etcd, 3.3 to\n\
                   3.7: with the same history, leases, users, keys of API version 2, member ID and cluster ID.\n\
                   The old directory is not changed.\n\n\
-                  The daemon does the same by itself when it starts on such a directory.\n\n\
+                  etcd runs this import automatically when it starts on such a directory.\n\n\
                   For a cluster, stop all members, and import the directory of each on its machine, with --name.\n\
                   Given the directories of several members, the command imports the most up-to-date directory.\n\
                   If you pass the directories of a majority, the result has every acknowledged write.",
@@ -108,8 +108,10 @@ fn print_conditions(imported: &Imported, read: &BTreeSet<MemberId>) {
         let instead =
             if imported.needs_same_log { "" } else { "import each member's own directory, or " };
         eprintln!(
-            "WARNING: member {} may have lagged behind the others, and acknowledged writes that only they \
-             have are NOT imported: {instead}give the directories of a majority with --from DIR1,DIR2",
+            "WARNING: member {} may have lagged behind the others, and acknowledged \
+             writes that only the \
+             other members have are NOT imported: {instead}pass the directories of a \
+             majority with --from DIR1,DIR2",
             imported.source
         );
     }

@@ -61,7 +61,7 @@ fn run(parsed: &Parsed) -> Result<(), Failure> {
         error => Failure::new(ExitKind::Error, error.to_string()),
     })?;
     let Some(reverted) = reverted else {
-        eprintln!("{} already is a data directory of the Go etcd", data_dir.display());
+        eprintln!("{} is already a data directory of the Go etcd", data_dir.display());
         return revocations::convert(parsed, &data_dir);
     };
     let log = reverted.log.map(|log| format!(", and its log in {}", log.display()));

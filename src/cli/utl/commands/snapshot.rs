@@ -157,7 +157,7 @@ pub(super) static STATUS: Command = Command {
     }),
     description: "Checks a snapshot, or a copy of member/snap/db, and prints its hash, revision, total keys\n\
                   and total size. With --emulated-version=3.7 total keys are the live keys instead of all\n\
-                  records, and the storage version follows.",
+                  records, and the storage version is also printed.",
     example: "snapshot status backup.db -w table",
     ..command("snapshot status", "<filename> [flags]", "Prints the status of a snapshot file")
 };
@@ -216,7 +216,7 @@ pub(super) static HASHKV: Command = Command {
     arguments: Arguments::One,
     run: Some(|_, parsed, _| with_private_umask(hash_kv, parsed)),
     description: "Prints the hash over the history of the keys in a snapshot file. A server with the same\n\
-                  history prints the same with `etcdctl endpoint hashkv`.",
+                  history reports the same hash in `etcdctl endpoint hashkv`.",
     example: "hashkv backup.db -w json",
     ..command("hashkv", "<filename> [flags]", "Prints the KV history hash of a snapshot file")
 };

@@ -35,7 +35,7 @@ pub(super) static BACKUP: Command = Command {
     run: Some(|_, parsed, _| with_private_umask(backup, parsed)),
     description: "Copies the data directory of a stopped member. The copy keeps the member's ID:\n\
                   start it with --force-new-cluster if its cluster is lost, and never while that cluster runs.\n\
-                  A running member is saved with `etcdctl snapshot save`.",
+                  For a running member, use `etcdctl snapshot save`.",
     example: "backup --data-dir /var/lib/etcd --backup-dir /backup/etcd",
     ..command("backup", "[flags]", "Creates an offline backup of a data directory")
 };

@@ -136,9 +136,10 @@ fn open(parsed: &Parsed) -> Result<(StoppedMember, Inspection), Failure> {
     let (data_dir, wal_dir) = directory(parsed);
     let member = StoppedMember::open(&data_dir, wal_dir.as_deref()).map_err(|it| failed(&it))?;
     let dir = member.wal().map_err(|cause| match cause {
-        StorageError::NoLog { wal, .. } => {
-            error(format!("{} holds no WAL: name its directory with --wal-dir", wal.display()))
-        }
+        StorageError::NoLog { wal, .. } => error(format!(
+            "{} holds no WAL: specify the WAL directory with --wal-dir",
+            wal.display()
+        )),
         cause => failed(&cause),
     })?;
     let cipher = member.cipher(&master_keys(&parsed.values)?).map_err(|it| failed(&it))?;

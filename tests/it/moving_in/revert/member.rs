@@ -154,7 +154,7 @@ async fn after_a_kill_at_any_step_one_program_at_most_starts_and_a_second_run_co
 
         let said = revert(&cluster.members[0], flags);
         assert_eq!(said.contains("and its log in log/set-aside/"), !flags.is_empty(), "{said}");
-        assert_says(&revert(&cluster.members[0], flags), "already is a data directory of the Go");
+        assert_says(&revert(&cluster.members[0], flags), "is already a data directory of the Go");
         assert!(serves(&mut cluster, Some(&release)));
         let kept = said.split([' ', ',', ':']).filter(|word| word.contains("/set-aside/"));
         let kept: Vec<String> = ["data", "wal"]
@@ -218,7 +218,7 @@ async fn an_interrupted_conversion_is_undone() {
         cluster.launch(0);
         cluster.members[0].wait_end();
         let has_left = !segment.exists();
-        assert_says(&revert(&cluster.members[0], &[]), "already is a data directory of the Go");
+        assert_says(&revert(&cluster.members[0], &[]), "is already a data directory of the Go");
         if has_left {
             break;
         }

@@ -178,7 +178,7 @@ fn a_running_member_a_missing_wal_and_bad_flags_are_refused() {
     let member = host.start(&[WAL]);
     host.fails(&format!("wal dump --data-dir=data {WAL} --timeout=10ms"), "is locked by another");
     member.stop();
-    host.fails("wal verify --data-dir=data", "name its directory with --wal-dir");
+    host.fails("wal verify --data-dir=data", "specify the WAL directory with --wal-dir");
     host.fails("wal verify --data-dir=nowhere", "is not a data directory of this etcd");
     host.fails("wal dump --data-dir=data --start-index=5 --end-index=4", "is above --end-index 4");
     host.fails("wal dump --data-dir=data -w table", "simple or json");

@@ -45,8 +45,9 @@ pub(crate) fn prepare(
         .map_or(!cluster.initial_cluster.contains(','), |members| members.len() < 2);
     if !layout.has_ca() && (!is_alone || cluster.initial_cluster_state == ClusterState::Existing) {
         return Err(CommandError::Failed(format!(
-            "this member's cluster has other members, and {dir_name} has no certificates of \
-             their CA: issue them on the machine with the CA keys (`etcd cert issue`, then copy \
+            "this member's cluster has other members, and {dir_name} has no certificates from \
+             the cluster's CA: issue the certificates on the machine with the CA keys \
+             (`etcd cert issue`, then copy \
              nodes/NAME here), or run `{}`; if there is no CA yet, `{}` creates one",
             CertTask::Join { token: "TOKEN" }.command(layout.dir()),
             CertTask::Init.command(layout.dir())

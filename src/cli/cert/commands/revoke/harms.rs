@@ -62,7 +62,7 @@ impl Impact {
             self.plan.harm(
                 Harm::Quorum,
                 "no member responds, so the cluster may depend on these certificates. Start the \
-                 members, or say where they are with --config-file or --endpoints.",
+                 members, or specify their location with --config-file or --endpoints.",
             );
             return Ok(Vec::new());
         };

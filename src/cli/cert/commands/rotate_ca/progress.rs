@@ -102,8 +102,8 @@ impl View {
             missing.extend(self.certificates());
             missing.extend(self.unrecorded.iter().map(|name| {
                 format!(
-                    "any certificates that {name:?} signed before its records were lost; give \
-                    --force once none of them is in use"
+                    "any certificates that {name:?} signed before its records were lost; add \
+                    --force once none of those certificates is in use"
                 )
             }));
         }

@@ -61,7 +61,7 @@ pub(super) fn approve(
     if reviewed.is_some_and(|reviewed| reviewed != digest(&list)) {
         return Err(CommandError::Failed(format!(
             "the certificates to renew have changed since they were reviewed, so the old CAs \
-             still sign; review them again: {status_command}"
+             still sign; review the certificates again: {status_command}"
         )));
     }
     eprintln!("{}", text(&list));

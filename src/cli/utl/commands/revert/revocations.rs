@@ -38,7 +38,7 @@ pub(super) fn convert(parsed: &Parsed, data_dir: &Path) -> Result<(), Failure> {
         let shown = target.display();
         write(&sources, files::pinned(data_dir), side).map_err(|error| {
             let text = format!(
-                "the store is reverted, but {shown} is not written: {error}; fix \
+                "the store is reverted, but {shown} could not be written: {error}; fix \
                 that, and run this again"
             );
             Failure::new(ExitKind::Error, text)
