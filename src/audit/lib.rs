@@ -2,7 +2,7 @@
 //!
 //! A handler describes its request in an [`Entry`] and holds it in a [`Pending`] until the result
 //! is known. If the policy selects the entry, its line joins a bounded queue. One thread numbers,
-//! hashes and writes all that is queued. docs/operate/audit.md has the format and the guarantees.
+//! hashes and writes all that is queued. docs/reference/audit.md has the format and the guarantees.
 
 mod chain;
 mod entry;

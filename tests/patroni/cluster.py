@@ -61,7 +61,7 @@ class Cluster:
         database.install_certificates(*go_etcd.CLIENT_FILES)
 
     def make_certificates(self):
-        """docs/operate/certificates.md: Make a CA and the first certificates, Certificates for other machines and clients."""
+        """docs/reference/certificates.md: Issue certificates without a join token."""
         self.first.run(f"etcd cert init --san {self.first.address}")
         self.first.run("etcd cert issue client patroni")
         for host in self.hosts[1:]:
@@ -99,7 +99,7 @@ class Cluster:
         self.wait_until_healthy()
 
     def start_issuer(self):
-        """docs/operate/users-and-roles.md: With certificates."""
+        """docs/operate/users-and-roles.md: Enable authentication."""
         for command in (
             "user add etcd-issuer --no-password",
             "role add etcd:join",
@@ -132,7 +132,7 @@ class Cluster:
         self.wait_until_healthy()
 
     def rotate_ca(self):
-        """docs/operate/certificates.md: Replace the CAs."""
+        """docs/operate/replace-cas.md: Replace the CAs."""
         old = shutil.copytree(database.PKI, WORK / "pki-before-rotation")
         self.first.run("etcd cert rotate-ca start")
         self.give_patroni_its_certificate()

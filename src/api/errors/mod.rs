@@ -295,7 +295,7 @@ pub fn applied_without_response(revision: i64, reason: &Status) -> Status {
     Status::new(reason.code(), text)
 }
 
-/// A connection's memory limit is reached; docs/reference/security.md lists the limits.
+/// A connection's memory limit is reached; docs/reference/client-limits.md lists the limits.
 pub fn memory_full(full: Full) -> Status {
     let status = Status::resource_exhausted(format!(
         "etcdserver: {full}; send fewer concurrent requests, and read the pending responses"

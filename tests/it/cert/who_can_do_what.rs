@@ -32,37 +32,49 @@ use crate::support::wait::within;
 /// The first and the last column of each line, and its test.
 const LINES: [(&str, &str, fn()); 9] = [
     (
-        "no certificate, on a port that demands one",
-        "have a request parsed, see metrics or health",
+        "No certificate, on a port that requires client certificates",
+        "Get etcd to parse a request, or read metrics or health status.",
         no_certificate,
     ),
     (
-        "a client certificate, authentication off",
-        "act as a member, sign certificates",
+        "A client certificate, while authentication is disabled",
+        "Act as a member, or sign certificates.",
         a_client_without_authentication,
     ),
     (
-        "a client certificate, authentication on",
-        "read or change other keys, users and roles; change members",
+        "A client certificate, while authentication is enabled",
+        "Access keys without permission, read or change other users and roles, or change the membership.",
         a_client_with_authentication,
     ),
-    ("a stolen client key", "act as server or member", a_client_key),
-    ("a stolen server key", "act as client or member, read recorded traffic", a_server_key),
-    ("a stolen member key", "do either from elsewhere", a_member_key),
-    ("the key of the clients' CA", "make members", the_clients_ca),
+    ("A stolen client key", "Act as a server or a member.", a_client_key),
     (
-        "the key of the members' CA",
-        "make servers for clients that trust only `client-ca.crt`",
+        "A stolen server key",
+        "Act as a client or a member, or decrypt recorded traffic.",
+        a_server_key,
+    ),
+    (
+        "A stolen peer key",
+        "Use the key from an address that is not in the certificate.",
+        a_member_key,
+    ),
+    ("The private key of the client CA", "Issue peer certificates.", the_clients_ca),
+    (
+        "The private key of the peer CA",
+        "Impersonate servers to clients that trust only `client-ca.crt`.",
         the_members_ca,
     ),
-    ("control of the daemon's process", "with the package: read a CA key, or sign", the_daemon),
+    (
+        "Control of the etcd process",
+        "Read the CA keys or sign certificates, if you use the package.",
+        the_daemon,
+    ),
 ];
 const HERE: [&str; 1] = ["127.0.0.1"];
 
 #[test]
 fn every_line_has_a_test() {
     let page = include_str!("../../../docs/reference/security.md").lines();
-    let table = page.skip_while(|line| !line.starts_with("| a client with |")).skip(2);
+    let table = page.skip_while(|line| !line.starts_with("| An attacker with |")).skip(2);
     let claims = table.take_while(|line| line.starts_with('|')).map(|line| {
         let cells: Vec<_> = line.split('|').map(str::trim).collect();
         (cells[1], cells[3])
