@@ -52,7 +52,10 @@ pub enum ArchiveError {
     GaveUp(String),
     #[error("the cluster is older than etcd 3.5, and does not report when users change")]
     TooOld,
-    #[error("the upload of the last changes timed out; the next agent reads them from the cluster")]
+    #[error(
+        "the upload of the last changes timed out; the next agent will read those changes \
+         from the cluster"
+    )]
     Unsaved,
     /// The archive cannot give the wanted state.
     #[error("{0}")]

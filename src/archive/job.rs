@@ -200,7 +200,8 @@ impl Segments<'_> {
         self.job.check_stop()?;
         let object = name.path(self.timeline);
         let damaged = |why| ArchiveError::Damaged { object: object.clone(), why };
-        let sealed = sealed.ok_or_else(|| damaged("the object was deleted just now".to_owned()))?;
+        let sealed = sealed
+            .ok_or_else(|| damaged("the object was deleted before it could be read".to_owned()))?;
         let bytes = unseal(&object, &sealed, &self.job.source.identities)?;
         decode(self.timeline, name, bytes.into()).map_err(damaged)
     }

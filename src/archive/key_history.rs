@@ -59,7 +59,10 @@ pub async fn search(
             if let Some((from, to)) = extent(timeline) {
                 let gap = archived.filter(|end| *end < from.revision && from.time >= query.since);
                 searched.skipped.extend(gap.map(|end| {
-                    format!("{}, since no agent has recorded them", missing(end, from.revision))
+                    format!(
+                        "{}, since no agent has recorded those changes",
+                        missing(end, from.revision)
+                    )
                 }));
                 archived = archived.max(Some(to.revision));
             }

@@ -11,14 +11,17 @@ impl Catalog {
     pub(super) fn named(&self, prefix: Option<&str>) -> Result<Vec<&Timeline>, ArchiveError> {
         let all: Vec<&Timeline> = self.timelines.iter().collect();
         if all.is_empty() {
-            return Err(refusal("the archive is empty: `etcdctl archive run` fills it".to_owned()));
+            return Err(refusal(
+                "the archive is empty: start the archive agent with `etcdctl archive run`"
+                    .to_owned(),
+            ));
         }
         let Some(prefix) = prefix else { return Ok(all) };
         let is_named = |timeline: &&Timeline| timeline.id.to_string().starts_with(prefix);
         let named: Vec<&Timeline> = all.iter().copied().filter(is_named).collect();
         match named.len() {
             0 => Err(refusal(format!(
-                "there is no timeline {prefix:?}; there are:{}",
+                "there is no timeline {prefix:?}; the archive has these timelines:{}",
                 describe(&all)
             ))),
             1 => Ok(named),

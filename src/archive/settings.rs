@@ -166,7 +166,7 @@ impl Settings {
         match self.cluster.filter(|ours| *ours != header.cluster_id && !is_restored) {
             None => Ok(()),
             Some(ours) => Err(ArchiveError::Mismatch(format!(
-                "the archive belongs to cluster {ours:x}, and the endpoints lead to cluster \
+                "the archive belongs to cluster {ours:x}, but the endpoints belong to cluster \
                  {other:x}: give each cluster an archive of its own; if the new cluster replaces \
                  the old cluster, run `etcdctl archive configure --cluster-id {other:x}`",
                 other = header.cluster_id

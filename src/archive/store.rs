@@ -73,8 +73,8 @@ impl Store {
             }
             Some(("s3", rest)) => s3::Bucket::open(rest, variables).map(Backend::Bucket),
             Some(_) => {
-                Err("give a directory or s3://BUCKET/PREFIX; AWS_ENDPOINT_URL names a server \
-                            other than Amazon's"
+                Err("specify a directory or s3://BUCKET/PREFIX; set AWS_ENDPOINT_URL to use a \
+                            server other than Amazon's"
                     .to_owned())
             }
             None if location.starts_with("s3:") => Err("write s3://BUCKET/PREFIX".to_owned()),

@@ -235,7 +235,8 @@ fn compare(
         let got = reader.hash_kv(revision).map_err(BackupError::from)?.hash;
         if got != expected {
             return Err(ArchiveError::Unrestorable(format!(
-                "the restored history up to revision {revision} has the hash {got}, but the cluster's had {expected}"
+                "the restored history up to revision {revision} has the hash {got}, but the \
+                 cluster reported {expected}"
             )));
         }
         equal.push(revision);

@@ -24,7 +24,7 @@ const TERM_JUMP: u64 = 1_000_000;
 /// Why a timeline cannot continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Divergence {
-    #[error("the endpoints lead to another cluster, {0:x}")]
+    #[error("the endpoints belong to another cluster, {0:x}")]
     OtherCluster(u64),
     #[error(
         "the cluster was restored or has lost its data: its Raft term went from {from} to {to}"

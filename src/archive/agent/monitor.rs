@@ -166,7 +166,7 @@ impl Monitor {
             ),
             received: gauge(
                 "etcd_rs_archive_received_revision",
-                "The newest revision that this agent has read; the spool holds what is not \
+                "The newest revision that this agent has read; the revision may not have been \
                  uploaded yet.",
             ),
             lag: gauge(
@@ -180,11 +180,12 @@ impl Monitor {
             ),
             last_snapshot: gauge(
                 "etcd_rs_archive_last_snapshot_timestamp_seconds",
-                "The time of the timeline's newest snapshot; 0 without one, and on standby.",
+                "The time of the timeline's newest snapshot; 0 if there is no snapshot or this \
+                 agent is on standby.",
             ),
             spool: gauge(
                 "etcd_rs_archive_spool_bytes",
-                "Bytes that wait to be uploaded to the archive.",
+                "Bytes waiting to be uploaded to the archive.",
             ),
             failures,
             is_restorable: gauge(

@@ -70,13 +70,13 @@ impl<'a> Standby<'a> {
             self.compared = None;
         }
         let why = if active.cluster != header.cluster_id {
-            Some(format!("its ID is {:x}, not {:x}", active.cluster, header.cluster_id))
+            Some(format!("that cluster's ID is {:x}, not {:x}", active.cluster, header.cluster_id))
         } else if self.is_ahead(header, active)
             || (previous.process == active.process && previous.seen > header.revision)
         {
             Some(format!("it is at revision {}, not {}", active.seen, header.revision))
         } else if self.has_other_history(active).await {
-            Some("it has the same ID, but a different lineage".to_owned())
+            Some("that cluster has the same ID, but a different lineage".to_owned())
         } else {
             None
         };

@@ -187,7 +187,11 @@ async fn read_token(variable: &str, path: &str) -> Result<String, Cause> {
     let bytes =
         read.await?.map_err(|error| format!("cannot read the file of {variable}: {error}"))?;
     one_line(&bytes).ok_or_else(|| {
-        format!("the file of {variable} holds no token: write it on one line, in UTF-8").into()
+        format!(
+            "the file that {variable} points to holds no token: write the token on one line, \
+             in UTF-8"
+        )
+        .into()
     })
 }
 

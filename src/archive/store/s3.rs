@@ -140,7 +140,8 @@ fn check_credentials(variables: &Variables<'_>) -> Result<&'static str, String> 
         };
         names.iter().find(is_no_file).map_or(Ok(""), |name| {
             Err(format!(
-                "{name} does not point to a readable file: give the path of the token's file"
+                "{name} does not point to a readable file: set the variable to the path of the \
+                 token file"
             ))
         })
     } else if has(&"AWS_SESSION_TOKEN") {

@@ -275,7 +275,7 @@ fn a_bad_location_or_variable_is_named() {
         ("", "", "empty"),
         ("a\x1bb", "", "\"a\\u{1b}b\": the location is empty or has a control character"),
         ("/dev/null", "", "not a directory"),
-        ("gs://bucket", "", "give a directory or s3://"),
+        ("gs://bucket", "", "specify a directory or s3://"),
         ("s3:/bucket", "", "write s3://"),
         ("s3:///prefix", "", "a bucket's name"),
         ("s3://bucket/a/../b", "", ".."),

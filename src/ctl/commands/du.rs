@@ -18,10 +18,13 @@ pub(crate) static COMMAND: Command = Command {
     flags: &[CONSISTENCY.spec, DEPTH.spec, LIMIT.spec, SEPARATOR.spec],
     min_prefix: 2,
     run: Some(|_, parsed, environment| block_on(run(parsed, environment))),
-    description: "Shows keys and bytes by prefix, largest first, then the largest keys and those with the most\n\
-                  revisions. LIVE counts the keys and their current values. HISTORY counts older revisions and\n\
-                  deleted keys, which `etcdctl compaction` removes. Only keys that you may read are counted.\n\n\
-                  Without --depth and --limit, the text is cut to the largest entries.",
+    description: "Shows keys and bytes by prefix, largest first, then the largest keys and those \
+                  with the most\n\
+                  revisions. LIVE counts the keys and their current values. HISTORY counts older \
+                  revisions and\n\
+                  deleted keys, which `etcdctl compaction` removes. Only keys that you may read \
+                  are counted.\n\n\
+                  Without --depth and --limit, the text output shows only the largest entries.",
     example: "du /registry/ --depth=1",
     ..command("du", "[prefix] [flags]", "Shows space usage by prefix, and the largest keys")
 };

@@ -24,8 +24,11 @@ flags! { FLAGS;
 pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(elect(parsed, environment))),
-    description: "Campaigns in an election with a proposal, waits until it wins, prints its key, and\n\
-                  leads until it is stopped. With -l it prints each new leader instead.",
+    description: "Campaigns in an election with a proposal, waits to be elected, prints the \
+                  leader\n\
+                  key, and stays leader until you stop the command. With -l, prints each new \
+                  leader\n\
+                  instead.",
     example: "elect scheduler host-1",
     ..command(
         "elect",

@@ -33,8 +33,9 @@ fn connection_failure(status: &Status) -> Failure {
 
 pub(super) static GRANT: Command = Command {
     run: Some(|_, parsed, environment| block_on(grant(parsed, environment))),
-    description: "Prints the ID of a new lease. Keys that `put --lease` attaches to it are deleted when it\n\
-                  expires: when nobody has renewed it for TTL seconds.",
+    description: "Prints the ID of a new lease. Keys that `put --lease` attaches to the lease \
+                  are deleted\n\
+                  when the lease expires, which happens if it is not renewed for TTL seconds.",
     example: "lease grant 60",
     ..command("lease grant", "<ttl> [flags]", "Grants a lease")
 };
@@ -115,7 +116,8 @@ pub(super) static KEEP_ALIVE: Command = Command {
     flags: &[ONCE.spec],
     run: Some(|_, parsed, environment| block_on(keep_alive(parsed, environment))),
     example: "lease keep-alive 694d8e9e05c52164",
-    description: "Renews a lease each third of its TTL, until it is stopped or the lease is gone.",
+    description: "Renews a lease three times per TTL, until you stop the command or the lease no \
+         longer exists.",
     ..command("lease keep-alive", "[options] <leaseID> [flags]", "Keeps a lease alive")
 };
 

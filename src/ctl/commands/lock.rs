@@ -26,10 +26,13 @@ flags! { FLAGS;
 pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(lock(parsed, environment))),
-    description: "Waits for the lock. If you pass a command, etcdctl runs the command under the lock, and\n\
-                  returns its exit code. Otherwise etcdctl prints the key of the lock and holds it until it is\n\
-                  stopped. The command finds the key in ETCD_LOCK_KEY and in ETCD_LOCK_REV the revision at\n\
-                  which it acquired the lock. Flags of the command go after two dashes.",
+    description: "Waits for the lock. If you pass a command, etcdctl runs the command under the \
+                  lock, and\n\
+                  returns its exit code. Otherwise etcdctl prints the key of the lock and holds \
+                  it until it is\n\
+                  stopped. The command receives the lock's key in ETCD_LOCK_KEY, and the \
+                  revision at which the\n\
+                  lock was acquired in ETCD_LOCK_REV. Flags of the command go after two dashes.",
     example: "lock backup -- sh -c 'tar -cf /backup/data.tar /data'",
     ..command("lock", "<lockname> [exec-command arg1 arg2 ...] [flags]", "Acquires a named lock")
 };
@@ -95,7 +98,7 @@ async fn run(
                     let _ = kill_process(pid, Raw::TERM);
                 }
                 (Some(_), _) => {}
-                (None, _) => eprintln!("the lock was lost while the command still runs"),
+                (None, _) => eprintln!("the lock was lost while the command is still running"),
             },
         }
     };

@@ -88,10 +88,13 @@ flags! { FLAGS + [PEER_URLS];
 pub(super) static ADD: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(add(parsed, environment))),
-    description: "Registers a new member with the cluster and prints the settings to start it with. Start\n\
-                  it soon: until then the cluster counts a member that does not respond. For the same\n\
-                  reason it says \"unhealthy cluster\" unless enough members have been connected for\n\
-                  five seconds; to replace a dead member, use `member replace`.",
+    description: "Registers a new member with the cluster and prints the settings to start it \
+                  with. Start\n\
+                  the new member soon: until then, it counts as a member that is down. To \
+                  protect the\n\
+                  quorum, the command fails with \"unhealthy cluster\" unless enough members \
+                  have been\n\
+                  connected for five seconds; to replace a dead member, use `member replace`.",
     example: "member add node4 --peer-urls=https://10.0.0.4:2380 --learner",
     ..command("member add", "<memberName> [options] [flags]", "Adds a member to the cluster")
 };

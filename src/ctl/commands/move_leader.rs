@@ -12,7 +12,7 @@ use etcd_proto::etcdserverpb::{MoveLeaderRequest, StatusRequest};
 
 pub(crate) static COMMAND: Command = Command {
     run: Some(|_, parsed, environment| block_on(move_leader(parsed, environment))),
-    description: "The leader must be among --endpoints: only it can transfer its leadership.",
+    description: "The leader must be among --endpoints: only the leader can transfer its leadership.",
     example: "move-leader 8e9e05c52164694d --endpoints=https://10.0.0.1:2379",
     ..command(
         "move-leader",

@@ -55,13 +55,13 @@ async fn of_silence(endpoint: &Endpoint) -> (String, String) {
     match connected {
         Ok(Ok(())) => hint(
             "the server accepts connections, but does not respond",
-            "a member that is starting waits for a quorum: check that the other members run, and \
-             read its log",
+            "a member that is starting waits for a quorum: check that the other members are \
+             running, and read this member's log",
         ),
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => refused(),
         _ => hint(
             "no response within the dial timeout",
-            "check firewalls on the way, and whether the machine is up",
+            "check that the server's machine is up and that no firewall blocks the connection",
         ),
     }
 }
@@ -87,9 +87,12 @@ fn of_connection(error: &DialError) -> (String, String) {
         }
         DialError::NotHttp2 { .. } => hint(
             "the service at this endpoint is not etcd",
-            "compare the endpoint's port with the server's",
+            "check that the endpoint uses the server's client port",
         ),
-        other => (other.to_string(), "name the server by its DNS name or address".to_owned()),
+        other => (
+            other.to_string(),
+            "use the server's DNS name or IP address in the endpoint".to_owned(),
+        ),
     }
 }
 
@@ -106,7 +109,7 @@ fn encrypted() -> (String, String) {
     }
     hint(
         "the server expects TLS, and the endpoint is plaintext",
-        "write https:// in the endpoint, and give the server's CA with --cacert",
+        "write https:// in the endpoint, and pass the server's CA with --cacert",
     )
 }
 
@@ -118,13 +121,16 @@ fn of_handshake(error: HandshakeFailure, has_certificate: bool) -> (String, Stri
     match error {
         HandshakeFailure::Plaintext => plaintext(),
         HandshakeFailure::Untrusted(why) => of_distrust(why),
-        HandshakeFailure::Certificate(_) if !has_certificate => {
-            hint("the server demands a client certificate", "pass a client certificate with --cert and --key")
-        }
+        HandshakeFailure::Certificate(_) if !has_certificate => hint(
+            "the server demands a client certificate",
+            "pass a client certificate with --cert and --key",
+        ),
         HandshakeFailure::Certificate(word) => of_alert(&word),
         HandshakeFailure::Incompatible(word) => (
             format!("no protocol version, cipher suite or kind of certificate in common ({word})"),
-            "compare the server's --tls-min-version and --cipher-suites, and its certificate's kind".to_owned(),
+            "check the server's --tls-min-version and --cipher-suites, and the key type of its \
+             certificate"
+                .to_owned(),
         ),
         HandshakeFailure::Closed => hint(
             "the server closes the connection during the handshake",
@@ -132,7 +138,7 @@ fn of_handshake(error: HandshakeFailure, has_certificate: bool) -> (String, Stri
         ),
         HandshakeFailure::Silent => hint(
             "the server does not respond during the handshake",
-            "something else may listen there: compare the port",
+            "another service may be listening on that port: check the endpoint's port",
         ),
         HandshakeFailure::Other(why) => (why, "check the server's log for the reason".to_owned()),
     }
@@ -142,7 +148,7 @@ fn of_distrust(why: VerifyFailure) -> (String, String) {
     match why {
         VerifyFailure::UnknownIssuer => hint(
             "the server's certificate is from a CA that is not trusted here",
-            "give the CA's certificate with --cacert (from `etcd init`: ca.crt)",
+            "pass the CA's certificate with --cacert (from `etcd init`: ca.crt)",
         ),
         VerifyFailure::Expired => hint(
             "the server's certificate has expired",
@@ -153,11 +159,11 @@ fn of_distrust(why: VerifyFailure) -> (String, String) {
             hint("the server's certificate is not valid yet", "check the clocks of both machines")
         }
         VerifyFailure::Name(names) if names.is_empty() => hint(
-            "its certificate is for another name",
+            "the server's certificate is for another name",
             "use a name from the server's certificate in the endpoint",
         ),
         VerifyFailure::Name(names) => (
-            format!("its certificate is for {}", names.join(", ")),
+            format!("the server's certificate is for {}", names.join(", ")),
             "use one of those names in the endpoint, or issue a certificate with this name \
              (`etcd cert renew server --san`)"
                 .to_owned(),

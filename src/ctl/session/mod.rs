@@ -305,7 +305,7 @@ pub(crate) fn credentials(user: &str, password: &str) -> Result<Option<(String, 
 /// Prompts for a password, with the terminal's echo turned off.
 pub(crate) fn prompt_password(prompt: &str) -> Result<String, Failure> {
     let to_failure = |error: std::io::Error| {
-        Failure::bad_args(format!("cannot read the password: {error}; give it with --password"))
+        Failure::bad_args(format!("cannot read the password: {error}; pass it with --password"))
     };
     // `stty` switches the terminal's echo, which avoids a dependency on a terminal crate.
     let terminal = std::io::stdin().is_terminal();

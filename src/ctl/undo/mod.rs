@@ -30,37 +30,41 @@ pub enum UndoError {
     Rpc { what: &'static str, status: Box<Status> },
     #[error(transparent)]
     Archive(#[from] ArchiveError),
-    #[error("no key with this prefix was ever deleted; to undo other changes, give --to-revision")]
+    #[error("no key with this prefix was ever deleted; to undo other changes, pass --to-revision")]
     NeverDeleted,
     #[error(
-        "no key with this prefix was deleted after revision {compacted}, up to which the cluster has compacted its \
-         history; to go back further, give --archive with --to-revision or --to-time"
+        "no key with this prefix was deleted after revision {compacted}, up to which the cluster \
+         has compacted its history; to go back further, pass --archive with --to-revision or \
+         --to-time"
     )]
     NoDeletionSince { compacted: i64 },
     #[error(
-        "etcd {} does not report reliably where its history ends, so the newest deletion cannot be found: give \
-         --to-revision",
+        "etcd {} does not report reliably how far back its history goes, so the newest deletion \
+         cannot be found: pass --to-revision",
         version.escape_debug()
     )]
     TooOld { version: String },
     #[error(
-        "revision {revision}, the newest deletion, ends a long run of revisions that revert each other, so it may be an \
-         undo itself: give --to-revision"
+        "revision {revision}, the newest deletion, is the last in a long series of revisions \
+         that revert each other, so it may be an undo itself: pass --to-revision"
     )]
     Alternating { revision: i64 },
     #[error(
-        "the cluster has compacted revision {revision}: give --archive to read that revision \
+        "the cluster has compacted revision {revision}: pass --archive to read that revision \
          from an archive"
     )]
     Compacted { revision: i64 },
-    #[error("the cluster compacted its history while it was read: run the command again")]
+    #[error(
+        "the cluster compacted its history while this command was reading it: run the \
+         command again"
+    )]
     Overtaken,
     #[error("revision {revision} is in the future: the cluster is at revision {newest}")]
     Future { revision: i64, newest: i64 },
     #[error("a cluster does not record when keys change: --to-time needs --archive")]
     NeedsArchive,
     #[error(
-        "the archive has that moment in timeline {timeline}, {why}; to use it anyway, give \
+        "the archive has that moment in timeline {timeline}, {why}; to use it anyway, pass \
          --timeline={timeline}"
     )]
     OtherHistory { timeline: TimelineId, why: &'static str },

@@ -11,10 +11,12 @@ use etcd_cli::utl::encryption::{KEY, master_keys};
 use etcd_cli::utl::offline::with_private_umask;
 
 const BACKUP_DIR: Flag<String> = Flag::new("backup-dir", "directory to copy to (required)");
-const BACKUP_WAL_DIR: Flag<String> =
-    Flag::new("backup-wal-dir", "directory to copy the WAL to, if it is a separate one");
+const BACKUP_WAL_DIR: Flag<String> = Flag::new(
+    "backup-wal-dir",
+    "directory to copy the WAL to, if the WAL is kept outside the data directory",
+);
 const WITH_V3: Flag<bool> =
-    Flag::new("with-v3", "accepted for scripts: the keys of both versions are always copied");
+    Flag::new("with-v3", "has no effect: the keys of both API versions are always copied");
 
 pub(super) static COMMAND: Command = Command {
     flags: &[
@@ -26,7 +28,8 @@ pub(super) static COMMAND: Command = Command {
         KEY.spec,
     ],
     required: &[BACKUP_DIR.spec, DATA_DIR.spec],
-    description: "The member may be running. The copy is that same member: start it with --force-new-cluster.",
+    description: "The member may be running. The copy keeps the member's identity: start the \
+         copy with --force-new-cluster.",
     run: Some(|command, parsed, _| {
         command.check(parsed).map_err(|why| Failure::new(ExitKind::Error, why))?;
         with_private_umask(backup, parsed)

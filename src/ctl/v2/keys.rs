@@ -18,11 +18,12 @@ use etcd_net::client::v2::{FORM, escape, target};
 const SORT: Flag<bool> = Flag::new("sort", "sort by key");
 const QUORUM: Flag<bool> =
     Flag::new("quorum", "have a quorum confirm that the result is current").short('q');
-const TTL: Flag<i64> = Flag::new("ttl", "seconds after which it is removed; 0 is never");
+const TTL: Flag<i64> =
+    Flag::new("ttl", "seconds after which the key or directory expires; 0 means never");
 const LIST_RECURSIVE: Flag<bool> =
-    Flag::new("recursive", "list the directories within it too").short('r');
+    Flag::new("recursive", "also list the contents of subdirectories").short('r');
 const SLASH: Flag<bool> = Flag::new("p", "print a slash after directories");
-const FROM_STDIN: &str = "Without VALUE, standard input is the value.";
+const FROM_STDIN: &str = "Without VALUE, the value is read from standard input.";
 
 /// Maps flags to the query parameters that they set.
 const PARAMETERS: [(Spec, &str); 8] = [
@@ -61,7 +62,7 @@ pub(super) static SET: Command = Command {
 };
 
 const IN_ORDER: Flag<bool> =
-    Flag::new("in-order", "make the next numbered key in the directory KEY");
+    Flag::new("in-order", "create the next numbered key in the directory KEY");
 
 pub(super) static MK: Command = Command {
     flags: &[IN_ORDER.spec, TTL.spec],
@@ -69,7 +70,7 @@ pub(super) static MK: Command = Command {
     run: Some(|command, parsed, environment| {
         block_on(put(command, parsed, environment, Some(false)))
     }),
-    ..command("mk", "[flags] KEY [VALUE]", "Makes a key that does not exist yet")
+    ..command("mk", "[flags] KEY [VALUE]", "Creates a key that does not exist yet")
 };
 
 pub(super) static UPDATE: Command = Command {
@@ -84,13 +85,13 @@ pub(super) static UPDATE: Command = Command {
 pub(super) static SETDIR: Command = Command {
     flags: &[TTL.spec],
     run: Some(|_, parsed, environment| block_on(put_dir(parsed, environment, None))),
-    ..command("setdir", "[flags] KEY", "Makes a directory, also if that replaces a key")
+    ..command("setdir", "[flags] KEY", "Creates a directory, replacing any key with the same name")
 };
 
 pub(super) static MKDIR: Command = Command {
     flags: &[TTL.spec],
     run: Some(|_, parsed, environment| block_on(put_dir(parsed, environment, Some(false)))),
-    ..command("mkdir", "[flags] KEY", "Makes a directory that does not exist yet")
+    ..command("mkdir", "[flags] KEY", "Creates a directory that does not exist yet")
 };
 
 pub(super) static UPDATEDIR: Command = Command {
@@ -103,7 +104,7 @@ const REMOVE: Run = |command, parsed, environment| block_on(remove(command, pars
 
 const DIR: Flag<bool> = Flag::new("dir", "remove an empty directory too");
 const RECURSIVE: Flag<bool> =
-    Flag::new("recursive", "remove a directory with all that is in it").short('r');
+    Flag::new("recursive", "remove a directory and all its contents").short('r');
 const WITH_INDEX: Flag<i64> =
     Flag::new("with-index", "only if the key was last changed at this index");
 const WITH_VALUE: Flag<String> = Flag::new("with-value", "only if the key has this value");

@@ -26,7 +26,7 @@ flags! { pub(super) GLOBAL;
     DISCOVERY_SRV_NAME: String = "discovery-srv-name", "service name to query with --discovery-srv";
     ENDPOINT: String = "endpoint", "older name of --endpoints";
     ENDPOINTS: String = "endpoints",
-        "URLs of members, separated by commas; without any, ports 2379 and 4001 of 127.0.0.1";
+        "URLs of members, separated by commas; defaults to ports 2379 and 4001 of 127.0.0.1";
     INSECURE_DISCOVERY: bool = "insecure-discovery", "accept SRV records of endpoints without TLS";
     KEY_FILE: String = "key-file", "private key of --cert-file";
     NO_SYNC: bool = "no-sync",
@@ -34,11 +34,11 @@ flags! { pub(super) GLOBAL;
     OUTPUT: String = "output",
         "output format: simple, extended or json", default("simple"), short('o');
     PEERS: String = "peers", "older name of --endpoints", short('C');
-    TIMEOUT: Duration = "timeout", "time for one member to begin its response", default("2s");
+    TIMEOUT: Duration = "timeout", "how long to wait for one member to start responding", default("2s");
     TOTAL_TIMEOUT: Duration = "total-timeout",
-        "time for a request to all members, except a watch", default("5s");
+        "total timeout of a request across all members; does not apply to watches", default("5s");
     USERNAME: String = "username",
-        "username[:password] at a Go etcd; prompts for a password that is left out", short('u');
+        "username[:password] for a Go etcd server; prompts for a password that is left out", short('u');
 }
 
 /// Fills unset flags from their variables, such as `--ca-file` from `ETCDCTL_CA_FILE`. Some flags
@@ -99,7 +99,7 @@ pub(super) fn tls(files: &Tls) -> Result<Arc<ClientConfig>, String> {
     let config = material.and_then(|material| material.client_config(false));
     let mut config = config.map_err(|error| match error {
         TlsError::NoRoots => {
-            "this machine has no CA bundle; name the cluster's with --ca-file".into()
+            "this machine has no CA bundle; pass the cluster's CA with --ca-file".into()
         }
         TlsError::Read { path, source, .. } => {
             format!("open {}: {}", path.display(), io_error(&source))

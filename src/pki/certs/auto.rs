@@ -110,7 +110,7 @@ fn reason_to_regenerate(
         let _ = fs::set_permissions(key, fs::Permissions::from_mode(0o600));
     }
     let Ok(Some(key)) = Key::read(key) else {
-        return Some("the key on disk is not of a supported kind");
+        return Some("the key on disk has an unsupported type");
     };
     let present = Present::from_pem(&String::from_utf8_lossy(&certificate), Some(key.public()));
     let wanted = Wanted::hosts(hosts.to_vec());
@@ -167,7 +167,7 @@ mod tests {
         assert_eq!(moved.made_because, Some("the listening addresses changed"));
         fs::write(dir.join("key.pem"), "gone").unwrap();
         let broken = ensure(dir, &["::1"], NOW + YEAR);
-        assert_eq!(broken.made_because, Some("the key on disk is not of a supported kind"));
+        assert_eq!(broken.made_because, Some("the key on disk has an unsupported type"));
         fs::set_permissions(dir.join("key.pem"), fs::Permissions::from_mode(0o644)).unwrap();
         assert_eq!(ensure(dir, &["::1"], NOW).made_because, Some("other users could read the key"));
     }

@@ -46,7 +46,7 @@ pub enum CertError {
     /// rcgen failed, for example on a host name that it cannot encode.
     #[error("cannot create a certificate for {subject:?}: {source}")]
     Generate { subject: String, source: rcgen::Error },
-    #[error("cannot write {path}: {source}; check that the directory exists and may be written")]
+    #[error("cannot write {path}: {source}; check that the directory exists and is writable")]
     Write { path: PathBuf, source: std::io::Error },
     #[error("cannot read {path}: {source}; check the path and that this user may read it")]
     Read { path: PathBuf, source: std::io::Error },
@@ -58,7 +58,7 @@ pub enum CertError {
     /// An existing file is in the way; `detail` says why and what to do.
     #[error("{path} already exists and {detail}")]
     Exists { path: PathBuf, detail: String },
-    #[error("{path} is not here, so nothing can be signed: {detail}")]
+    #[error("{path} is missing on this machine, so nothing can be signed: {detail}")]
     NoCa { path: PathBuf, detail: String },
     #[error(
         "the CA {name:?} has expired, so nothing that it signs would be valid; replace the CAs \
@@ -73,7 +73,8 @@ pub enum CertError {
     Superseded { path: PathBuf },
     #[error(
         "this machine no longer issues certificates, because it has left the cluster or was \
-         replaced ({path}); to issue again, it needs a token with --can-issue"
+         replaced ({path}); to issue certificates again, join with a token created with \
+         --can-issue"
     )]
     Retired { path: PathBuf },
     /// Another rotation would lock out clients that still trust only an older root CA.

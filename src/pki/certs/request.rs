@@ -46,14 +46,15 @@ impl Request {
             to_error(format!("not a usable certificate signing request: {error}"))
         })?;
         if !is_signed(&request) {
-            let why = "its signature is invalid, or uses an unsupported algorithm";
+            let why = "the request's signature is invalid, or uses an unsupported algorithm";
             return Err(to_error(format!("not a usable certificate signing request: {why}")));
         }
         let info = &request.certification_request_info;
         // Take the key's algorithm from the key itself; the signature algorithm does not identify
         // the curve.
-        let public_key = SubjectPublicKeyInfo::from_der(info.subject_pki.raw)
-            .map_err(|error| to_error(format!("its key is of an unsupported kind: {error}")))?;
+        let public_key = SubjectPublicKeyInfo::from_der(info.subject_pki.raw).map_err(|error| {
+            to_error(format!("the request's key has an unsupported type: {error}"))
+        })?;
         let name = info.subject.iter_common_name().last().and_then(|name| name.as_str().ok());
         let mut hosts = Vec::new();
         for extension in request.requested_extensions().into_iter().flatten() {

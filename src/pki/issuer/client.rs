@@ -235,7 +235,7 @@ impl EnrolClient {
         let roots = CertificateInfo::from_pem("the root", &message.root)?;
         // During a CA rotation there are two roots, and the pinned one may be either.
         if !roots.iter().any(|info| sha256(&info.spki) == self.address.root) {
-            return Err(invalid("its root CA does not match the pinned fingerprint"));
+            return Err(invalid("the issuer's root CA does not match the pinned fingerprint"));
         }
         read_trust(message, role == Role::Member)
     }

@@ -31,7 +31,7 @@ pub(super) fn plan(
             .map(|why| format!("{name:?} can still sign any certificate, because {why}")),
         None if holdings.has_lost_records() => Some(format!(
             "no record has the name {name:?}, so check its spelling; the records of the former CAs \
-             were lost, so such a machine may have their keys"
+             were lost, so a machine with that name may still have the former CA keys"
         )),
         None if id.is_some() => Some(format!(
             "the certificates of {name:?} are not recorded by any issuer, so they cannot be \
@@ -68,8 +68,8 @@ pub(super) fn plan(
 /// Why the machine `name` cannot leave while `member` stays.
 pub fn shared_with(member: &Member, name: &str) -> String {
     format!(
-        "member {:x} {:?} would lose its certificates with those of {name:?}; use \
-         `etcdctl member remove ID` and `etcd cert revoke SERIAL` instead",
+        "member {:x} {:?} would lose its certificates too if the certificates of {name:?} were \
+         revoked; use `etcdctl member remove ID` and `etcd cert revoke SERIAL` instead",
         member.id, member.name
     )
 }

@@ -155,9 +155,9 @@ impl Cluster {
                 let name = &member.name;
                 let urls = peer_urls.join(",");
                 return Some(NotYet::Never(format!(
-                    "member {id:x} {name:?} does not respond, and no member can join meanwhile: start it again, or \
-                     replace it by this machine: etcdctl member replace {id:x} --peer-urls={urls}; then repeat \
-                     the command"
+                    "member {id:x} {name:?} does not respond, and no member can join meanwhile: \
+                     start it again, or replace it with this machine: etcdctl member replace \
+                     {id:x} --peer-urls={urls}; then repeat the command"
                 )));
             }
         }
@@ -192,8 +192,8 @@ impl Cluster {
         }
         if let Some((id, _)) = token.member {
             return Err(NotYet::Never(format!(
-                "the token was used already, for member {id:x}; `etcd cert token create` creates \
-                 another"
+                "the token was used already, for member {id:x}; create a new token with `etcd \
+                 cert token create`"
             )));
         }
         check_reachable(&members, peer_urls)?;
@@ -273,16 +273,17 @@ pub(super) fn find(
         let urls = &member.peer_ur_ls;
         if let Some(url) = urls.iter().find(|url| wanted.contains(url)) {
             return Err(NotYet::Never(format!(
-                "{url} belongs to member {id:x} already; remove it first if it is gone: etcdctl member remove {id:x}"
+                "{url} belongs to member {id:x} already; if that member is permanently lost, \
+                 remove it first: etcdctl member remove {id:x}"
             )));
         }
         if member.name == name {
             let urls = urls.join(",");
             let wanted = wanted.join(",");
             return Err(NotYet::Never(format!(
-                "{name:?} is a member already, at {urls}; if it is gone, this machine takes its place \
-                 with `etcd rejoin TOKEN`, or with: etcdctl member replace {id:x} --peer-urls={wanted}; then \
-                 repeat this command"
+                "{name:?} is a member already, at {urls}; if that member is permanently lost, \
+                 replace it with this machine by running `etcd rejoin TOKEN`, or: etcdctl \
+                 member replace {id:x} --peer-urls={wanted}; then repeat this command"
             )));
         }
     }
@@ -296,8 +297,8 @@ pub(super) fn check_reachable(members: &[Member], peer_urls: &[String]) -> Resul
     match members.iter().find(|member| is_local(&member.peer_ur_ls) && !is_local(peer_urls)) {
         None => Ok(()),
         Some(member) => Err(NotYet::Never(format!(
-            "member {:?} is listed at {}, which no other machine can reach; run `etcd init --address \
-             ADDRESS --now` there, then repeat this command",
+            "member {:?} is listed at {}, which no other machine can reach; run `etcd init \
+             --address ADDRESS --now` on that member's machine, then repeat this command",
             member.name,
             member.peer_ur_ls.join(",")
         ))),

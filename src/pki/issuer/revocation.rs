@@ -158,7 +158,9 @@ impl AllIssuers {
                 Ok(Ok(exchanged)) if exchanged.has_retired => self.retired.push(url),
                 Ok(Ok(_)) => self.reached.push(url),
                 Ok(Err(error)) => self.unreached.push((url, error.reason())),
-                Err(_) => self.unreached.push((url, "it did not respond in time".to_owned())),
+                Err(_) => {
+                    self.unreached.push((url, "the issuer did not respond in time".to_owned()))
+                }
             }
         }
     }

@@ -63,7 +63,7 @@ pub enum IssuerError {
     #[error(transparent)]
     Bind(#[from] BindError),
     /// One of the issuer's listen URLs does not use TLS.
-    #[error("{0} is not encrypted, and the issuer transfers secrets: write https://")]
+    #[error("{0} is not encrypted, and the issuer transfers secrets: use an https:// URL")]
     Plaintext(String),
 }
 
@@ -253,7 +253,7 @@ async fn promote_once(
                     "member-id" = id,
                     name = record.name,
                     ?state,
-                    "the member no longer waits for promotion"
+                    "the member is no longer waiting for promotion"
                 );
                 let signer = signer.clone();
                 let noted = spawn_blocking(move || signer.note(&record.id, member, state)).await;

@@ -109,7 +109,7 @@ impl Service {
             Refusal::Broken(error) if error.is_out_of_service() => {
                 let others = texts(&OtherIssuers::read(&self.signer.layout).unwrap_or_default());
                 Status::unavailable(format!(
-                    "a contacted issuer's CA keys are no longer in use, and it refers to \
+                    "a contacted issuer's CA keys are no longer in use, so try the other issuers: \
                      {others:?}"
                 ))
             }
@@ -197,8 +197,8 @@ impl Service {
             && self.cluster.is_running(member).await
         {
             return Err(Status::failed_precondition(format!(
-                "the member {name:?} still responds at {}; stop it if this machine is to replace \
-                 it, and repeat the command",
+                "the member {name:?} still responds at {}; to replace that member with this \
+                 machine, stop it and repeat the command",
                 member.client_ur_ls.join(",")
             )));
         }
@@ -240,7 +240,11 @@ impl Service {
             "peer-urls" = peer_urls.join(","),
             "remote-addr" = &*from.remote,
             "registered a member; {}",
-            if record.standby { "it is a standby" } else { "it votes once it has caught up" }
+            if record.standby {
+                "the member is a standby"
+            } else {
+                "the member will vote once it has caught up"
+            }
         );
         Ok(RegisterAnswer { initial_cluster, member_id: member })
     }
@@ -298,7 +302,10 @@ impl Service {
         let own = self.with_signer(&from, |signer, _| Ok(signer.open()?.machine_name()?)).await?;
         // This code makes the caller try its next issuer.
         if own.as_ref() == Some(&name) {
-            return Err(Status::unavailable(format!("a contacted issuer runs on {name:?} itself")));
+            return Err(Status::unavailable(format!(
+                "a contacted issuer runs on {name:?} itself, \
+                 and cannot revoke its own machine's certificates"
+            )));
         }
         let members = self.cluster.members_without(None).await;
         let members = members.map_err(|error| {

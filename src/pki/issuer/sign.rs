@@ -83,7 +83,7 @@ impl CsrSigner {
         let now = unix_time();
         let mut record = self.known(request.credential.as_ref())?;
         if record.expires <= now.as_secs() {
-            let hint = "`etcd cert token create` creates another";
+            let hint = "create a new token with `etcd cert token create`";
             return Err(Refusal::Denied(format!("the token has expired; {hint}")));
         }
         record.check_source(from).map_err(Refusal::Denied)?;
@@ -101,8 +101,8 @@ impl CsrSigner {
         let keys = hex(&sha256(&keys.copied().collect::<Vec<u8>>()));
         let is_repeated = record.keys.contains(&keys);
         if !is_repeated && record.uses_left == 0 {
-            let hint = "each new key counts as one use of the token; `etcd cert token create` creates \
-                 another";
+            let hint = "each new key counts as one use of the token; create a new token with \
+                 `etcd cert token create`";
             return Err(Refusal::Denied(format!("the token was used already; {hint}")));
         }
         let admission = Admission {
@@ -167,7 +167,8 @@ impl CsrSigner {
     pub(super) fn known(&self, credential: Option<&Credential>) -> Result<Record, Refusal> {
         // Unknown ID, wrong secret and revocation get the same error, so that guessing reveals
         // nothing.
-        let denied = || Refusal::Denied("the token is not known here, or was revoked".to_owned());
+        let denied =
+            || Refusal::Denied("the token is not known to this issuer, or was revoked".to_owned());
         let credential = credential.ok_or_else(denied)?;
         let record = self.tokens().find(&credential.id)?.ok_or_else(denied)?;
         let holds = record.is_secret(&credential.secret) && !record.revoked;
@@ -179,13 +180,15 @@ impl CsrSigner {
         let record = self.known(credential)?;
         let denied = |text: &str| Err(Refusal::Denied(text.to_owned()));
         if record.role != Role::Member {
-            return denied("the token is for a client");
+            return denied("the token is for a client, so it cannot add a member");
         }
         if record.keys.is_empty() {
             return denied("no certificate was signed for this token yet");
         }
         if record.expires.saturating_add(REGISTRATION_GRACE_SECONDS) <= unix_time().as_secs() {
-            return denied("the token has expired; `etcd cert token create` creates another");
+            return denied(
+                "the token has expired; create a new token with `etcd cert token create`",
+            );
         }
         Ok(record)
     }
@@ -301,7 +304,7 @@ fn authenticate(
     let info = CertificateInfo::from_der("the certificate", &request.certificate)
         .map_err(|error| Refusal::Request(error.to_string()))?;
     if !pki.has_signed(&info)? {
-        return denied("the certificate was not signed here");
+        return denied("the certificate was not signed by this issuer's CAs");
     }
     let message = text(&request.certificate, &request.request);
     if !signed_by(&info.public_key, &message, &request.signature) {
@@ -398,7 +401,9 @@ fn reported(pki: &Pki, request: &FollowRequest) -> Result<Option<Report>, Refusa
         let info = CertificateInfo::from_der("a certificate of the report", der)
             .map_err(|error| Refusal::Request(error.to_string()))?;
         if !pki.has_signed(&info)? {
-            return denied("a certificate of the report was not signed here");
+            return denied(
+                "a certificate that the machine reported was not signed by this issuer's CAs",
+            );
         }
         if index == 0 {
             let parts: Vec<&[u8]> = request.certificates.iter().map(|der| &der[..]).collect();
@@ -407,7 +412,9 @@ fn reported(pki: &Pki, request: &FollowRequest) -> Result<Option<Report>, Refusa
                 return Ok(None);
             }
             if !signed_by(&info.public_key, &text, &request.signature) {
-                return denied("the report is not signed with the key of the certificate");
+                return denied(
+                    "the machine's status report is not signed with the key of the certificate",
+                );
             }
             if pki.purpose(&info)? != Some(Purpose::Peer) || pki.is_revoked(&info)? {
                 let text = "the member's certificate was revoked, or is not from a trusted CA";

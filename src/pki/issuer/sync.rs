@@ -194,7 +194,8 @@ impl CsrSigner {
         let info = CertificateInfo::from_der("the certificate", &request.certificate)
             .map_err(|error| Refusal::Request(error.to_string()))?;
         if pki.purpose(&info)?.is_none() {
-            let hint = "the calling issuer has other CA keys; if they were replaced, it needs a token with --can-issue";
+            let hint = "the calling issuer has different CA keys; if the CAs were replaced, that \
+                 issuer needs a token with --can-issue";
             return Err(Refusal::Expired(hint.to_owned()));
         }
         let is_issuer = info.dns_names.iter().any(|name| name == ISSUER_NAME)

@@ -61,7 +61,7 @@ pub enum TokenError {
     #[error("the token is damaged: copy all of it, on one line")]
     Damaged,
     /// The join token decodes, but one of its fields has an unsupported value.
-    #[error("the token cannot be used: {0}; the issuer may be of a newer version")]
+    #[error("the token cannot be used: {0}; the issuer may be running a newer version")]
     Content(String),
 }
 
@@ -114,7 +114,7 @@ impl Token {
         let issuers =
             urls.collect::<Result<Vec<_>, _>>().map_err(|error| invalid(&error.to_string()))?;
         if issuers.is_empty() || issuers.iter().any(|url| !url.scheme.is_tls()) {
-            return Err(invalid("the token must name an issuer with an https URL"));
+            return Err(invalid("the token must contain the https URL of an issuer"));
         }
         if message.root.len() != HASH_BYTES || message.secret.len() != HASH_BYTES {
             return Err(invalid("the token's CA fingerprint or secret has the wrong length"));

@@ -187,7 +187,11 @@ fn the_root_key_may_be_away() {
     std::fs::remove_file(certs.path("peer-ca.crt")).unwrap();
     let refused = certs.run(&["init"]);
     assert_eq!(refused.code, Some(1));
-    assert!(refused.stderr.contains("ca/root.key is not here"), "{}", refused.stderr);
+    assert!(
+        refused.stderr.contains("ca/root.key is missing on this machine"),
+        "{}",
+        refused.stderr
+    );
 }
 
 #[test]

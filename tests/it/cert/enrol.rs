@@ -208,7 +208,11 @@ fn a_client_joins_as_often_as_its_token_says() {
     let id = ids.filter(|one| one["name"] == "late").find_map(|one| one["id"].as_str()).unwrap();
     certs.run(&["token", "revoke", id]).good();
     let refused = join(&certs.home.path("late"), &revoked, &[]);
-    assert!(refused.stderr.contains("not known here, or was revoked"), "{}", refused.stderr);
+    assert!(
+        refused.stderr.contains("not known to this issuer, or was revoked"),
+        "{}",
+        refused.stderr
+    );
 }
 
 /// The keys and certificates of a member that joined.

@@ -77,7 +77,7 @@ async fn ten_bad_tokens_rate_limit_only_their_address() {
         let guess = EnrolRequest { credential, ..EnrolRequest::default() };
         let refused = guesser.enrol(guess).await.unwrap_err();
         assert_eq!(refused.code(), Code::PermissionDenied);
-        assert_eq!(refused.message(), "the token is not known here, or was revoked");
+        assert_eq!(refused.message(), "the token is not known to this issuer, or was revoked");
     }
     let refused = guesser.follow(FollowRequest::default()).await.unwrap_err();
     assert_eq!(refused.code(), Code::ResourceExhausted);

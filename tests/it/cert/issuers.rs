@@ -160,7 +160,7 @@ fn new_ca_keys_reach_another_issuer_only_by_a_new_token() {
         .pair(Purpose::Client, "thief")
         .write(&forged.certificate, &forged.key, None)
         .unwrap();
-    assert_refused(&thief.run(&["renew"]), "was not signed here");
+    assert_refused(&thief.run(&["renew"]), "was not signed by this issuer");
     assert_refused(&second.enter("cert join", &first.token("m2", CAN_ISSUE)), "are being replaced");
     assert!(rotate("finish").good().stdout.contains("--can-issue"));
     assert_refused(

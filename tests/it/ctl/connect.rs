@@ -85,7 +85,7 @@ ETCDCTL_ENDPOINTS=[https://127.0.0.1:3379] # follows from /etc/etcd/pki
 ETCDCTL_KEY=/etc/etcd/pki/clients/admin.key # follows from /etc/etcd/pki
 bar
 hint: https://127.0.0.1:3379: the server's certificate is from a CA that is not trusted here; \
-give the CA's certificate with --cacert (from `etcd init`: ca.crt)
+pass the CA's certificate with --cacert (from `etcd init`: ca.crt)
 Error: context deadline exceeded
 ETCDCTL_ENDPOINTS=[127.0.0.1:2379] # default
 ";
@@ -193,7 +193,7 @@ fn refusals_of_tls_are_explained() {
     let http = |server: &Server| format!("http://{}", server.address());
     let cases = [
         (secure.url(), vec![stranger], "CA that is not trusted here"),
-        (misnamed.url(), vec![other_ca], "its certificate is for elsewhere.example"),
+        (misnamed.url(), vec![other_ca], "the server's certificate is for elsewhere.example"),
         (secure.url(), vec![ca.clone()], "the server demands a client certificate"),
         (
             secure.url(),

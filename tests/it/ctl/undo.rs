@@ -126,7 +126,7 @@ fn undo_a_deletion(tool: &Tool) {
          \"/p/a\"\n  \"/p/b\"\n  \"/p/c\\n\\x1b\"\n  \"/p/d\"\n"
     );
     assert_eq!(tool.ok("undo /p/ --dry-run --yes"), preview);
-    assert_eq!(tool.refused("undo /p/", 128, "give --yes").stdout, preview);
+    assert_eq!(tool.refused("undo /p/", 128, "pass --yes").stdout, preview);
     assert_eq!(tool.revision(), deletion + 1);
 
     assert_eq!(tool.ok("undo /p/ --yes"), preview + "Changed 4 keys.\n");
@@ -185,7 +185,7 @@ fn undo_after_compactions(tool: &Tool) {
     assert!(tool.ok("undo /p/ --dry-run").contains("Recreate 1 key:\n  \"/p/a\"\n"));
     tool.ok(&format!("compaction {deletion}"));
     tool.refused("undo /p/ --yes", 1, &format!("was deleted after revision {deletion},"));
-    tool.refused(&format!("undo /p/ --yes --to-revision={target}"), 1, "give --archive");
+    tool.refused(&format!("undo /p/ --yes --to-revision={target}"), 1, "pass --archive");
     assert_eq!(tool.revision(), deletion + 1);
 }
 

@@ -64,7 +64,8 @@ async fn configure(parsed: &Parsed) -> Result<(), Failure> {
     if is_plain && let Ok(Some(Heartbeat { agent, released: false, .. })) = store.heartbeat().await
     {
         eprintln!(
-            "warning: the agent {agent:?} has not stopped; with --encrypt-to it turns encryption on again"
+            "warning: the agent {agent:?} has not stopped; if that agent has --encrypt-to set, \
+             it will turn encryption on again"
         );
     }
     show(format!("The archive is {settings}\n").as_bytes())

@@ -56,7 +56,7 @@ pub(super) fn offline(
 /// and data directories hold all keys.
 pub(crate) fn store(values: &Values) -> Result<Store, Failure> {
     let location = values.non_empty(&ARCHIVE).ok_or_else(|| {
-        Failure::bad_args("give --archive or ETCDCTL_ARCHIVE: a directory, or s3://BUCKET/PREFIX")
+        Failure::bad_args("set --archive or ETCDCTL_ARCHIVE to a directory, or s3://BUCKET/PREFIX")
     })?;
     let _inherited = umask(Mode::from_raw_mode(0o077));
     Store::open(location).map_err(failed)

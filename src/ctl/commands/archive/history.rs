@@ -40,10 +40,13 @@ flags! { FLAGS + [ARCHIVE, IDENTITY, TIMELINE];
 pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(history(parsed, environment))),
-    description: "Prints each put and deletion of a key with its revision and time, oldest first, including changes\n\
-                  that the cluster has compacted. To get a deleted key back, restore the revision before the\n\
-                  deletion. With -w json each line has the value too. It fails if a part of the archive could not be\n\
-                  searched.",
+    description: "Prints each put and deletion of a key with its revision and time, oldest \
+                  first, including changes\n\
+                  that the cluster has compacted. To get a deleted key back, restore the \
+                  revision before the\n\
+                  deletion. With -w json each line has the value too. The command fails if a \
+                  part of the archive\n\
+                  could not be searched.",
     example: "archive history app/ --prefix --deletions --since '2 days ago'",
     ..command("archive history", "<key> [flags]", "Lists the changes of a key or a prefix")
 };

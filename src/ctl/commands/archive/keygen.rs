@@ -29,7 +29,7 @@ pub(crate) static COMMAND: Command = Command {
 fn keygen(parsed: &Parsed) -> Result<(), Failure> {
     let [path] = parsed.arguments.as_slice() else {
         return Err(Failure::bad_args(
-            "archive keygen needs one argument, the file of the new key",
+            "archive keygen needs one argument, the path of the new key file",
         ));
     };
     let pair = encryption::generate(parsed.values.get(&POST_QUANTUM))

@@ -27,9 +27,11 @@ pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     arguments: Arguments::None,
     run: Some(|_, parsed, environment| block_on(list(parsed, environment))),
-    description: "Prints the ranges of revisions and times that can be restored, the gaps between them, and\n\
-                  the agent that wrote last. It reads only names and settings, and needs no key;\n\
-                  `archive verify` checks the contents.",
+    description: "Prints the ranges of revisions and times that can be restored, the gaps \
+                  between them, and\n\
+                  the agent that wrote last. The command reads only object names and settings, \
+                  and needs no\n\
+                  key; `archive verify` checks the contents.",
     example: "archive list --archive s3://backups/etcd -w table",
     ..command("archive list", "[flags]", "Lists the revisions and times that can be restored")
 };

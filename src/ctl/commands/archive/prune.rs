@@ -38,7 +38,7 @@ async fn prune(parsed: &Parsed) -> Result<(), Failure> {
     let discarded = match values.given(&TIMELINE) {
         Some("") => {
             return Err(Failure::bad_args(
-                "--timeline is empty: name a timeline, or leave the flag out",
+                "--timeline is empty: specify a timeline, or omit the flag",
             ));
         }
         Some(prefix) => Some(retention::discardable(&store, prefix).await.map_err(failed)?),

@@ -45,11 +45,15 @@ flags! { FLAGS + [ARCHIVE, ENCRYPT_TO, KEEP_FOR, KEEP_SNAPSHOTS, SCRATCH_DIR, SE
 pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(run(parsed, environment))),
-    description: "Keeps an archive of a cluster of etcd in Rust or of the Go etcd: a snapshot from time to time, and\n\
-                  every change between them. It prints \"Restorable from revision N\" once a restore is possible,\n\
-                  and runs until it is stopped or denied access. It changes nothing in the cluster, and needs the\n\
-                  role root.\n\n\
-                  Several agents may share an archive: one is active, and another takes over when the active agent\n\
+    description: "Continuously backs up a cluster (etcd in Rust or the Go etcd) to an archive: \
+                  periodic snapshots,\n\
+                  and every change in between. The agent prints \"Restorable from revision N\" \
+                  once a restore is\n\
+                  possible, and runs until it is stopped or denied access. It changes nothing in \
+                  the cluster, and\n\
+                  needs the role root.\n\n\
+                  Several agents may share an archive: one is active, and another takes over \
+                  when the active agent\n\
                   stops.",
     example: "archive run --archive s3://backups/etcd --encrypt-to age1...",
     ..command(
@@ -67,7 +71,7 @@ const MAX_LAG: Duration = Duration::from_secs(30);
 async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
     if !parsed.arguments.is_empty() {
         return Err(Failure::bad_args(
-            "archive run takes no arguments; name the archive with --archive",
+            "archive run takes no arguments; specify the archive with --archive",
         ));
     }
     let session = Session::prepare(&mut parsed.values, environment).await?;

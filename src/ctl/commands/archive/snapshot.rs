@@ -20,8 +20,9 @@ pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     arguments: Arguments::None,
     run: Some(|_, parsed, environment| offline(environment, snapshot(parsed))),
-    description: "Asks the active agent for a snapshot, and waits until the archive has it. The request goes through\n\
-                  the archive, so it needs no key and no access to the cluster.",
+    description: "Asks the active agent for a snapshot, and waits until the archive has it. The \
+                  request goes through\n\
+                  the archive, so the command needs no key and no access to the cluster.",
     example: "archive snapshot --archive /backup/etcd",
     ..command("archive snapshot", "[flags]", "Adds a snapshot to an archive now")
 };

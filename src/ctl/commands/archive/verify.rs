@@ -28,9 +28,13 @@ pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     arguments: Arguments::None,
     run: Some(|_, parsed, environment| offline(environment, verify(parsed))),
-    description: "Reads every object, restores each snapshot with the changes after it, and compares the result with\n\
-                  hashes that the cluster reported. It fails on damage, on a gap and on a different hash,\n\
-                  and prints where the archive ends. An archive that is no longer updated fails only with --max-age.\n\
+    description: "Reads every object, restores each snapshot with the changes after it, and \
+                  compares the result with\n\
+                  hashes that the cluster reported. The command fails if it finds damage, a gap \
+                  or a hash mismatch,\n\
+                  and prints the newest archived revision. An archive that is no longer updated \
+                  fails only with\n\
+                  --max-age.\n\
                   --scratch-dir needs room for a snapshot and a data directory.",
     example: "archive verify --archive /backup/etcd --identity archive.key",
     ..command("archive verify", "[flags]", "Checks an archive by restoring it")

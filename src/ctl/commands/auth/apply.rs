@@ -32,13 +32,17 @@ const PASSWORD_DIR: Flag<String> = Flag::new(
 pub(crate) static COMMAND: Command = Command {
     flags: &[PASSWORD_DIR.spec, DRY_RUN.spec, YES.spec, ACCEPT_LOSS.spec],
     run: Some(|_, parsed, environment| block_on(run(parsed, environment))),
-    description: "The file is YAML or JSON, such as\n{roles: {app: [{prefix: app/, access: \
-                  readwrite}]}, users: {alice: [app]}}\n\nEach role in the file gets exactly the \
-                  listed permissions, and each user exactly the listed\nroles. New users log in \
-                  by certificate, unless --password-dir has their password. Users that \
-                  an\nearlier file named and this file does not are deleted, except root, the \
-                  caller, and the users\nof the backups and the issuers. After an interruption, \
-                  run the command again.",
+    description: "The file is YAML or JSON, such as\n\
+                  {roles: {app: [{prefix: app/, access: readwrite}]}, users: {alice: [app]}}\n\n\
+                  Each role in the file gets exactly the listed permissions, and each user \
+                  exactly the listed\n\
+                  roles. New users log in by certificate, unless --password-dir has their \
+                  password. Users that\n\
+                  were in a previously applied file but are missing from this file are deleted, \
+                  except root, the\n\
+                  caller, and the users of the backups and the issuers. After an interruption, \
+                  run the command\n\
+                  again.",
     example: "auth apply users.yaml",
     ..command(
         "auth apply",

@@ -110,7 +110,7 @@ async fn check_access(
     }
     let text = format!(
         "this command could not log in ({}), and has no password for root. A certificate \
-         authenticates a user only if the members run with --client-cert-auth; otherwise give \
+         authenticates a user only if the members run with --client-cert-auth; otherwise pass \
          --user NEW:PASSWORD, which adds that administrator",
         describe(&refusal)
     );

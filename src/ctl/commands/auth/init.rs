@@ -14,9 +14,13 @@ use etcd_config::auth_file::AuthFile;
 pub(crate) static COMMAND: Command = Command {
     flags: &[INTERACTIVE.spec],
     run: Some(|_, parsed, environment| block_on(run(parsed, environment))),
-    description: "Adds the user root, gives the caller the role root, and adds the users of the backups, the archive\n\
-                  and the issuers. A caller without a certificate or --user is prompted for root's new password.\n\
-                  All other clients need users from then on. A second run adds only what is missing.",
+    description: "Adds the user root, gives the caller the role root, and adds the users that \
+                  the backup job, the\n\
+                  archive agent and the certificate issuers log in as. A caller without a \
+                  certificate or --user is\n\
+                  prompted for root's new password.\n\
+                  All other clients need users from then on. A second run adds only what is \
+                  missing.",
     example: "auth init",
     ..command("auth init", "[flags]", "Adds the first users, and enables authentication")
 };

@@ -21,8 +21,10 @@ flags! { FLAGS + [AUTO_COMPACT, AUTO_DEFRAG, LOAD];
 pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(datascale(parsed, environment))),
-    description: "Writes many keys, removes them again and reports by how much the server's memory grew:\n\
-                  10000 pairs of 1 kB with s, 100000 with m, 1 million with l, 3 million with xl.\n\
+    description: "Writes many keys, removes them again and reports by how much the server's \
+                  memory grew:\n\
+                  10000 pairs of 1 kB with --load=s, 100000 with m, 1 million with l, 3 million \
+                  with xl.\n\
                   Needs one endpoint, which must serve /metrics.",
     example: "check datascale --load=m --auto-compact --auto-defrag",
     ..command("check datascale", "[options] [flags]", "Checks the memory usage of data on a server")
@@ -43,7 +45,8 @@ async fn datascale(parsed: &mut Parsed, environment: &Environment) -> Result<(),
     let work = Workload { prefix, key: SCALE_KEY, value: SCALE_VALUE, clients, pairs, rate };
     let session = Session::open_without_timeout(&mut parsed.values, environment).await?;
     if session.endpoints().len() != 1 {
-        let text = "check datascale measures the memory of one server: give one endpoint";
+        let text =
+            "check datascale measures the memory of one server: specify exactly one endpoint";
         return Err(Failure::bad_args(text));
     }
     require_empty_prefix(&session, &work.prefix, "").await?;

@@ -22,9 +22,11 @@ flags! { FLAGS + [AUTO_COMPACT, AUTO_DEFRAG, LOAD];
 pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(perf(parsed, environment))),
-    description: "Writes at a fixed rate for a minute, removes what was written and reports whether the\n\
-                  cluster kept up: 150 writes/s with s, 1000 with m, 8000 with l, 15000 with xl.\n\
-                  The exit code is 1 if it did not.",
+    description: "Writes at a fixed rate for a minute, removes what was written and reports \
+                  whether the\n\
+                  cluster kept up: 150 writes/s with --load=s, 1000 with m, 8000 with l, 15000 \
+                  with xl.\n\
+                  The exit code is 1 if the cluster was too slow.",
     example: "check perf --load=m --auto-compact --auto-defrag",
     ..command("check perf", "[options] [flags]", "Checks the performance of a cluster")
 };
@@ -116,7 +118,8 @@ fn advice(rate: u64, kept_up: bool, outcome: &Outcome) -> String {
     let typical = outcome.latencies.quantile(500);
     let rare = outcome.latencies.quantile(990);
     let text = if !outcome.errors.is_empty() {
-        "requests failed: check the errors above and `endpoint status` before trusting the rest"
+        "requests failed: check the errors above and `endpoint status` before trusting the other \
+         results"
     } else if !kept_up {
         return format!(
             "Verdict: the cluster does not sustain {rate} writes/s; the disks' fsync and the \

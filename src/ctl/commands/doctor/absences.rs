@@ -32,7 +32,7 @@ pub(super) fn check(facts: &Facts, needs_repair: bool, tolerance: &Tolerance, re
             Presence::Heard => {
                 let name = name_of(member);
                 let why = attempts(survey, member).join("; ");
-                let why = if why.is_empty() { "it has no client URL yet" } else { &why };
+                let why = if why.is_empty() { "the member has no client URL yet" } else { &why };
                 report.unchecked(format!(
                     "the member {name}, which the other members reach but etcdctl does not: {why}"
                 ));
@@ -134,7 +134,7 @@ fn foreign(survey: &Survey, member: &Member, severity: Severity) -> Finding {
         "with data of another lineage (bootstrapped or restored separately)"
     };
     let summary =
-        format!("The member {name} runs {state}, so it does not count towards the quorum.");
+        format!("The member {name} is running {state}, so it does not count towards the quorum.");
     let finding = Finding::new(severity, "member-foreign", summary).evidence(
         cluster.map(|id| format!("the server at the member's URLs has the cluster ID {id:x}")),
     );
@@ -154,7 +154,8 @@ fn foreign(survey: &Survey, member: &Member, severity: Severity) -> Finding {
 }
 
 fn cut_off(survey: &Survey, member: &Member, severity: Severity) -> Finding {
-    let summary = format!("The member {} runs, but is cut off from the leader.", name_of(member));
+    let summary =
+        format!("The member {} is running, but is cut off from the leader.", name_of(member));
     let finding = Finding::new(severity, "member-cut-off", summary)
         .evidence(["the member reports no leader, although the rest of the cluster has a leader"
             .to_owned()])

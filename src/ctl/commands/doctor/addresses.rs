@@ -24,13 +24,14 @@ fn moved(survey: &Survey, member: &Member) -> Option<Finding> {
     let listed = member.peer_ur_ls.join(",");
     let configured = probe.metrics.with(MOVED, "listed", &listed)?.label("configured");
     let summary = format!(
-        "The member {} runs at an address that is not in the member list, so \
+        "The member {} is running at an address that is not in the member list, so \
             it may be a clone.",
         name_of(member)
     );
     let finding = Finding::new(Severity::Warning, "member-moved", summary)
         .evidence([format!(
-            "the member runs at {configured}, and the listed URL {listed} accepts no connection"
+            "the member is running at {configured}, and the listed URL {listed} accepts no \
+             connection"
         )])
         .advise(
             "If this server is a clone, stop it permanently. Then, on the original machine:",
@@ -78,7 +79,7 @@ fn unlisted(survey: &Survey, probe: &Probe) -> Option<Finding> {
         match &survey.pods {
             Some(pods) => pods.explain(finding, "POD"),
             None => finding.advise(
-                "Stop that server. To make it a member again, on its machine:",
+                "Stop that server. To make that server a member again, run this on its machine:",
                 &Advice::Rejoin,
                 &survey.installation_at(probe),
             ),

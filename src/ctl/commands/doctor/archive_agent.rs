@@ -8,8 +8,8 @@ use etcd_archive::names::{Heartbeat, Time, UNCHECKED};
 /// Allows for a takeover or a restart, and for clocks that differ.
 const MAX_OVERDUE: Duration = Duration::from_secs(60);
 
-pub(super) const FIRST_STEP: &str = "First read the archive agent's /health and its log, which name causes such \
-    as a full archive. Do not restart an agent that runs: the changes that it \
+pub(super) const FIRST_STEP: &str = "First read the archive agent's /health and its log, which \
+    report causes such as a full archive. Do not restart a running agent: the changes that it \
     has not uploaded would be lost. The agent catches up once you fix the cause.";
 
 /// Why new changes are not being archived. Silence counts only if an agent `is_expected` to run.

@@ -37,7 +37,7 @@ const MAX_ARCHIVE_AGE: Duration = Duration::from_secs(15 * 60);
 pub(super) const MAX_SNAPSHOT_AGE: Duration = Duration::from_secs(26 * 3600);
 /// For how many seconds after a member's start its first backup may be missing.
 const FIRST_BACKUP_SECONDS: f64 = 120.0;
-pub(super) const LATE: &str = "it could not be read in time";
+pub(super) const LATE: &str = "the files could not be read in time";
 
 enum Location {
     Archive(Store),
@@ -207,7 +207,7 @@ async fn archive(
         agent_problems: problems.unwrap_or_default(),
         unchecked: last.map(|_| {
             format!(
-                "the contents of the objects in {}: `etcdctl archive verify` reads them",
+                "the contents of the objects in {}: check them with `etcdctl archive verify`",
                 store.location()
             )
         }),
@@ -254,8 +254,9 @@ async fn snapshots(
                 continue;
             }
             None | Some(Err(BackupError::Open { .. })) => {
-                found.unchecked =
-                    Some(format!("whether {name} is intact: `etcdutl snapshot status` reads it"));
+                found.unchecked = Some(format!(
+                    "whether {name} is intact: check the file with `etcdutl snapshot status`"
+                ));
             }
             Some(Err(error)) => {
                 found.damage.push(format!("{name} cannot be restored: {error}"));
@@ -310,7 +311,7 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
             last.judge(&facts.survey, own.filter(|_| has_own.is_some()), report);
         }
     } else if has_own == Some(false) {
-        report.unchecked("backups that are kept elsewhere: give --archive or --backup-dir");
+        report.unchecked("backups that are kept elsewhere: pass --archive or --backup-dir");
         if let Some(source) = own {
             let finding =
                 Finding::new(Severity::Note, "no-backup", "This machine makes no backups.");
@@ -360,7 +361,8 @@ fn check_own(facts: &Facts, report: &mut Report) -> Option<bool> {
             report.add(missing_key(survey, &name, found));
         } else if is_on && !source.is_expected && !is_first_due && found.newest.is_none() {
             report.unchecked(format!(
-                "the backups of {name}: the first one is made after the member has started"
+                "the backups of {name}: the member has only just started, and its first backup \
+                 is still pending"
             ));
             is_unknown = true;
             continue;

@@ -29,9 +29,7 @@ impl CaKeys {
 
 pub(super) async fn read(layout: Layout, deadline: Instant) -> Result<CaKeys, String> {
     if !layout.has_ca() {
-        return Err(
-            "run `etcdctl doctor` as root on a machine that can issue certificates".to_owned()
-        );
+        return Err("run `etcdctl doctor` as root on a machine that has the CA keys".to_owned());
     }
     let read = blocking(deadline, move || -> Result<CaKeys, CertError> {
         let root_key = Some(layout.root_key()).filter(|path| path.is_file());
@@ -87,8 +85,11 @@ fn sole_issuer(survey: &Survey) -> Option<Finding> {
     (seen.len() > 1 && issuers.len() == 1).then(|| {
         let summary = "Only one machine has the CA keys. If that machine is lost, \
             certificates can no longer be renewed.";
-        let finding = Finding::new(Severity::Note, "sole-issuer", summary)
-            .evidence(issuers.iter().map(|url| format!("the members know only the issuer {url}")));
+        let finding = Finding::new(Severity::Note, "sole-issuer", summary).evidence(
+            issuers
+                .iter()
+                .map(|url| format!("the only certificate issuer known to the members is {url}")),
+        );
         let text = "To add a second issuer, create a token on the issuer's machine, with \
             the NAME of another member:"
             .to_owned();

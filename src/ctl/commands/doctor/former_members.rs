@@ -30,9 +30,7 @@ pub(super) fn layout(values: &Values) -> Option<Layout> {
 /// The issuer's records, or why they cannot be read.
 pub(super) async fn read(layout: Layout, deadline: Instant) -> Result<Holdings, String> {
     if !layout.has_ca() {
-        return Err(
-            "run `etcdctl doctor` as root on a machine that can issue certificates".to_owned()
-        );
+        return Err("run `etcdctl doctor` as root on a machine that has the CA keys".to_owned());
     }
     let read = blocking(deadline, move || Holdings::read(&Pki::open(layout, unix_time())?));
     read.await.ok_or("the records were not read in time")?.map_err(|error| error.to_string())
@@ -48,8 +46,10 @@ pub(super) fn check(holdings: Result<Holdings, String>, facts: &Facts, report: &
     };
     report.checked(format!("{SUBJECT} (that have polled this issuer)"));
     for name in &holdings.exposed_to {
-        let summary =
-            format!("{name} has left with the CA keys, and can still sign any certificate.");
+        let summary = format!(
+            "{name} has left the cluster with the CA keys, and can still sign any \
+                 certificate."
+        );
         report.add(Finding::new(Severity::Warning, "ca-exposed", summary).advise(
             "Replace the CAs. This command shows the remaining steps:",
             &Advice::RotateCas { step: RotationStep::Status },
@@ -79,7 +79,8 @@ pub(super) fn check(holdings: Result<Holdings, String>, facts: &Facts, report: &
             continue;
         }
         let summary = format!("{member} is no longer a member, but still has valid certificates.");
-        let text = "To make it a member again, for example after a recovery, on its machine:";
+        let text = "To make that machine a member again, for example after a recovery, run this \
+             on that machine:";
         let on_record = if has_name(&held, member) { member } else { name };
         let leave = Advice::Leave { member: on_record.to_owned() };
         report.add(
@@ -118,7 +119,7 @@ fn check_predecessors(holdings: &Holdings, facts: &Facts, now: i64, report: &mut
                 continue;
             }
             let summary = format!(
-                "The machine that was {name} before also held the keys of \
+                "The machine that previously ran {name} also held the keys of \
                     other clients' certificates. These certificates stay valid, \
                     because they may be in use elsewhere."
             );
@@ -126,7 +127,7 @@ fn check_predecessors(holdings: &Holdings, facts: &Facts, now: i64, report: &mut
                 .evidence(describe_valid(&left, now))
         } else {
             let summary =
-                format!("The machine that was {name} before still has valid certificates.");
+                format!("The machine that previously ran {name} still has valid certificates.");
             Finding::new(Severity::Warning, "former-member", summary)
                 .evidence(addresses(&held))
                 .evidence(evidence)

@@ -165,7 +165,7 @@ fn stopped(survey: &Survey, machine: &str, outage: Outage, is_any_up: bool) -> F
         )
         .advice(
             "If the issuer is already running, open its port in the firewall. \
-                If its machine has just left the cluster, this warning ends \
+                If its machine has just left the cluster, this warning clears \
                 within a minute.",
         );
     if is_any_up {
@@ -186,10 +186,11 @@ fn is_rotating(facts: &Facts) -> bool {
 /// New CA keys stay on the machine that has made them, so the other issuers cannot sign.
 fn unusable(survey: &Survey, machine: &str, outage: Outage, awaits_keys: bool) -> Finding {
     let (finding, condition) = if awaits_keys {
-        let summary = format!("The issuer on {machine} runs, and waits for the new CA keys.");
+        let summary =
+            format!("The issuer on {machine} is running, but is waiting for the new CA keys.");
         (Finding::new(Severity::Note, "issuer-waits", summary), "Once the CAs are replaced")
     } else {
-        let summary = format!("The issuer on {machine} runs, but members cannot use it.");
+        let summary = format!("The issuer on {machine} is running, but members cannot use it.");
         let finding = Finding::new(Severity::Warning, "issuer-down", summary);
         let text = "If the issuer has just started, wait ten seconds. Otherwise, look \
             for the cause in the members' logs.";

@@ -105,7 +105,7 @@ pub(super) fn retirement(facts: &Facts) -> Option<Report> {
         return None;
     }
     let evidence = if files.has_left {
-        "this machine has its certificates without their keys, which `etcd leave` deletes"
+        "this machine has certificates but not their private keys; `etcd leave` deletes those keys"
     } else if facts.handshakes.is_own_revoked(own) {
         "the members reject this machine's peer certificate as revoked"
     } else {

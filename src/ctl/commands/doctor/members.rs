@@ -64,8 +64,8 @@ fn unreached(Facts { survey, joining, .. }: &Facts) -> Finding {
         finding = pods.explain(finding, pods.own()).remedy("This lists the pods:", pods.list());
     } else {
         finding = finding.advice(
-            "Other members may still serve: run `etcdctl doctor` on their \
-                machines, or name them in --endpoints.",
+            "Other members may still be running: run `etcdctl doctor` on their \
+                machines, or list them in --endpoints.",
         );
         // The finding about the service says whether it is safe to start.
         let is_explained =
@@ -110,7 +110,7 @@ fn without_list(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
         .clone_into(&mut report.headline);
     report.is_incomplete = true;
     report.unchecked(
-        "the other members: name a voting member in --endpoints, and pass \
+        "the other members: include a voting member in --endpoints, and pass \
             --user if authentication is enabled",
     );
     if !survey.has_leader() {

@@ -214,7 +214,9 @@ fn save(path: &Path, contents: &str) -> Result<(), Failure> {
     etcd_base::files::create_private(path, mask_logins(contents).as_bytes()).map_err(|error| {
         let path = path.display();
         let why = io_error(&error);
-        Failure::bad_args(format!("cannot create {path}: {why}; give --bundle a new file"))
+        Failure::bad_args(format!(
+            "cannot create {path}: {why}; pass the path of a new file to --bundle"
+        ))
     })?;
     eprintln!("The bundle is in {}.", path.display());
     Ok(())

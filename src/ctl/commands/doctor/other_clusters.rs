@@ -20,7 +20,9 @@ pub(super) fn check(service: Option<&LocalService>, survey: &Survey, report: &mu
     });
     let have_data = others.clone().any(|(_, it)| it.position.is_some_and(|at| at.revision > 1));
     let others: Vec<String> = others
-        .map(|(url, it)| format!("{url} expects this machine in the cluster {:x}", it.cluster))
+        .map(|(url, it)| {
+            format!("{url} expects this machine to be a member of the cluster {:x}", it.cluster)
+        })
         .collect();
     let own = service.standing(&survey.standings);
     // A removal, a restore or a recovery makes a cluster smaller on purpose.
@@ -58,7 +60,8 @@ pub(super) fn check(service: Option<&LocalService>, survey: &Survey, report: &mu
     }
     let summary = "The cluster has fewer members than this machine's --initial-cluster lists.";
     let finding = Finding::new(Severity::Note, "members-missing", summary).evidence([named]);
-    let text = "To bring a missing member back, for example after a recovery, on its machine:";
+    let text =
+        "To bring a missing member back, for example after a recovery, run this on its machine:";
     report.add(finding.advise(text, &Advice::Rejoin, &survey.elsewhere()));
 }
 

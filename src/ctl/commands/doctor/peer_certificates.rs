@@ -152,7 +152,7 @@ fn wrong(survey: &Survey, name: &str, evidence: Vec<String>, on: &Installation) 
     finding
         .advice(
             "Give the member a certificate from the same CA as the other \
-                members. The certificate must name the host of the peer URL, and \
+                members. The certificate must include the host of the peer URL, and \
                 allow serverAuth and clientAuth.",
         )
         .advise(format!("Then, on the machine of {name}:"), &Advice::Restart, on)

@@ -159,7 +159,7 @@ impl Pods {
     pub(super) fn explain(&self, finding: Finding, pod: &str) -> Finding {
         let describe = self.command("kubectl", &format!("describe pod {}", shell_word(pod)));
         finding
-            .remedy("A pod that waits or exits says why in its log:", self.log(pod))
+            .remedy("If a pod is waiting or has exited, its log shows the reason:", self.log(pod))
             .remedy("If the pod has not started, its events say why:", describe)
     }
 

@@ -165,7 +165,7 @@ impl Probe {
             if self.port == Port::Open && !self.has_reacted {
                 "the server accepts connections, but does not serve requests"
                     .clone_into(&mut self.failure);
-                "the member either waits for a quorum or hangs: start the \
+                "the member is either waiting for a quorum or hung: start the \
                     other members, and run `etcdctl doctor` as root on this \
                     member's machine"
                     .clone_into(&mut self.hint);

@@ -160,8 +160,10 @@ fn absence(survey: &Survey, member: &Member) -> Option<String> {
     let state = match presence(survey, member) {
         Presence::Serving | Presence::Heard => return None,
         Presence::Leaderless => "responds, and has no leader".to_owned(),
-        Presence::Waiting => "runs, and waits for a quorum".to_owned(),
-        Presence::Foreign => "runs in another cluster, or with data of another lineage".to_owned(),
+        Presence::Waiting => "is running, and is waiting for a quorum".to_owned(),
+        Presence::Foreign => {
+            "is running in another cluster, or with data of another lineage".to_owned()
+        }
         Presence::Silent => {
             format!("does not respond; its peer URL is {}", member.peer_ur_ls.join(","))
         }

@@ -58,7 +58,10 @@ fn certificates(
     }
     report.checked("certificates");
     if probe.metrics.value("etcd_rs_tls_issuer_up").is_none() {
-        report.unchecked("whether certificates will be renewed on members that know no issuer");
+        report.unchecked(
+            "whether certificates will be renewed on members that have no known \
+             certificate issuer",
+        );
     }
     // For a member without that metric, all certificates count as being like the one that it serves.
     let served = probe.certificate.as_ref();
@@ -191,7 +194,8 @@ fn refused_clients(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
         report.checked("refused clients");
         if probe.earlier.is_empty() {
             report.unchecked(format!(
-                "whether {name} refuses clients now: its metrics could be read only once"
+                "whether {name} is currently rejecting clients: its metrics could be read only \
+                 once"
             ));
         }
         for sample in probe.metrics.0.iter().filter(|sample| sample.value > 0.0) {
@@ -211,7 +215,7 @@ fn refused_clients(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
         let mut samples =
             seen.iter().flat_map(|it| &it.probe.metrics.0).filter(|it| it.value > 0.0);
         if samples.any(|it| it.label("listener") == "peer" && it.label("reason") == "revoked") {
-            finding = finding.advice("If a retired member still runs, stop it.");
+            finding = finding.advice("If a retired member is still running, stop it.");
         }
         let text = "Unless another finding explains the rejections, fix the client, its \
             role or the limit. The member's log names the clients that exceed a \

@@ -25,7 +25,7 @@ pub(super) fn check(facts: &Facts, report: &mut Report) -> bool {
     let on = &service.installation;
     settings(service, report);
     if let Some(data_dir) = &found.recovering {
-        let summary = "`etcd recover` was interrupted on this machine, or still runs.";
+        let summary = "`etcd recover` was interrupted on this machine, or is still running.";
         let finding = Finding::new(
             Severity::critical_if(found.start.is_some()),
             "recovery-unfinished",
@@ -251,7 +251,7 @@ fn advise(
         (_, Some(awaited)) => {
             let whom = if awaited.is_empty() { "a leader".to_owned() } else { awaited.join(", ") };
             finding.severity = Severity::Warning;
-            finding.evidence([format!("the member runs, and waits for {whom}")]).advice(
+            finding.evidence([format!("the member is running, and is waiting for {whom}")]).advice(
                 "The member will serve clients once it is part of a quorum. A \
                     restart does not help.",
             )

@@ -21,7 +21,7 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
     for Seen { name, probe, .. } in survey.seen().iter().filter(|it| is_standby(it.probe)) {
         let (Some(own), Some(newest)) = (revision(probe.status.as_ref()), newest) else {
             report.unchecked(format!(
-                "the lag of the standby {name}: no voter with a leader responds"
+                "the lag of the standby {name}: none of the responding voting members has a leader"
             ));
             continue;
         };

@@ -43,7 +43,7 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
         report.add_all(damaged(survey, one).into_iter().chain(repaired(one)));
         report.add_all(differed(one).into_iter().chain(other_history(one)));
         if !one.probe.is_ours() {
-            report.unchecked("free disk space: the Go etcd does not show it");
+            report.unchecked("free disk space: the Go etcd does not report it");
         }
     }
     let usages = seen.iter().filter_map(Usage::of);
@@ -54,7 +54,7 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
             report.checked("history");
             report.add_all(history(survey, &usage));
         } else {
-            report.unchecked("the history: the members do not show their last compaction");
+            report.unchecked("the history: the members do not report their last compaction");
         }
         report.add_all(near_quota(survey, &usage));
     }

@@ -20,8 +20,11 @@ const METRIC: &str = "etcd_rs_encryption_at_rest{master_key_id=\"";
 
 pub(crate) static COMMAND: Command = Command {
     run: Some(|_, parsed, environment| block_on(encryption(parsed, environment))),
-    description: "Prints for each endpoint whether its store is encrypted, and the ID of the master key.\n\
-                  A member rewrites its store before it serves, so no data in it is encrypted with an old key.\n\
+    description: "Prints for each endpoint whether its store is encrypted, and the ID of the \
+                  master key.\n\
+                  After a key change, a member rewrites its store before serving clients, so no \
+                  data in the\n\
+                  store is encrypted with an old key.\n\
                   Backups and stores that were set aside are not checked.",
     example: "endpoint encryption --cluster -w table",
     ..command(
@@ -76,8 +79,8 @@ async fn master_key_id(session: &Session, endpoint: &str) -> Result<Option<Strin
             if response.is_proxied {
                 let member = MemberId(response.header.unwrap_or_default().member_id);
                 eprintln!(
-                    "{endpoint} is a proxy, so only member {member} was asked: give the members' \
-                     own addresses as --endpoints to see all of them"
+                    "{endpoint} is a proxy, so only member {member} was asked: to see all \
+                     members, pass their own addresses in --endpoints"
                 );
             }
             response.master_key_id

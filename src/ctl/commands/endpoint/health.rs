@@ -81,7 +81,7 @@ async fn hint_at_quorum(client: &Client, endpoint: &str) {
     if matches!(status, Ok(Ok(_))) {
         eprintln!(
             "hint: {endpoint}: the member responds, but no quorum has confirmed the read in time; \
-             check that more than half of the members run"
+             check that more than half of the members are running"
         );
     }
 }

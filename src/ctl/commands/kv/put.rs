@@ -26,9 +26,10 @@ pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(put(parsed, environment))),
     example: "put /config/colour green",
-    description: "Writes a key. Without a value on the command line it is read from standard input\n\
-                  to the end, as in\n\n    etcdctl put key < file\n\nA value that begins with a dash \
-                  goes after two dashes:\n\n    etcdctl put key -- -1",
+    description: "Writes a key. If you omit the value, it is read from standard input, as \
+                  in\n\n    etcdctl put key < file\n\n\
+                  A value that begins with a dash goes after two dashes:\n\n    etcdctl put key \
+                  -- -1",
     ..command(
         "put",
         "[options] <key> <value> (<value> can also be given from stdin) [flags]",

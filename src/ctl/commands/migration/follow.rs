@@ -44,11 +44,16 @@ pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     arguments: Arguments::None,
     run: Some(|_, parsed, environment| block_on(follow(parsed, environment))),
-    description: "Builds a new data directory from a running cluster of the Go etcd or of etcd in Rust. It\n\
-                  copies the history, revisions, leases, users, roles and keys of API version 2. It prints\n\
-                  \"Ready at revision N\" on standard output, follows every change, and ends when `etcdctl freeze`\n\
-                  stops the writes: start the new member then.\n\n\
-                  For a cluster of several members, run it once for each, with the same --initial-cluster.",
+    description: "Builds a new data directory from a running cluster of the Go etcd or of etcd \
+                  in Rust. It\n\
+                  copies the history, revisions, leases, users, roles and keys of API version 2. \
+                  It prints\n\
+                  \"Ready at revision N\" on standard output, follows every change, and exits \
+                  when `etcdctl\n\
+                  freeze` stops the writes. You can then start the new member.\n\n\
+                  For a cluster of several members, run the command once per member, with the \
+                  same\n\
+                  --initial-cluster.",
     example: "follow --endpoints=https://10.0.0.1:2379 --data-dir=/var/lib/etcd/new",
     ..command(
         "follow",
@@ -95,7 +100,10 @@ fn v2_options(values: &Values, session: &Session) -> Result<V2Options, Failure> 
     if values.get(&DROP_V2) {
         let unused = [V2_ENDPOINTS.spec, V2_HIDDEN.spec, V2_USER.spec];
         if let Some(flag) = unused.iter().find(|flag| values.is_given(flag)) {
-            let text = format!("--{} has no effect with --drop-v2: give one of them", flag.name);
+            let text = format!(
+                "--{} has no effect with --drop-v2: pass only one of the two flags",
+                flag.name
+            );
             return Err(Failure::bad_args(text));
         }
         return Ok(V2Options::default());

@@ -100,8 +100,9 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         return Err(Failure::new(
             ExitKind::Error,
             format!(
-                "nothing was saved, because the member encrypts its data at rest: give --encrypt-to or \
-             --plaintext; for etcd-backup.timer set BACKUP_ENCRYPT_TO or BACKUP_PLAINTEXT=true in {SETTINGS}"
+                "nothing was saved, because the member encrypts its data at rest: pass \
+             --encrypt-to or --plaintext; for etcd-backup.timer set BACKUP_ENCRYPT_TO or \
+             BACKUP_PLAINTEXT=true in {SETTINGS}"
             ),
         ));
     }

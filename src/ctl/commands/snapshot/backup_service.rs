@@ -36,7 +36,7 @@ pub(super) fn apply_variables<'a>(
     }
     match environment.get("BACKUP_DIR") {
         Some(dir) if dir.is_empty() => {
-            Err(invalid("BACKUP_DIR", "the value is empty; name a directory"))
+            Err(invalid("BACKUP_DIR", "the value is empty; specify a directory"))
         }
         dir => Ok(dir.map(String::as_str)),
     }

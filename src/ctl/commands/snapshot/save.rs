@@ -32,7 +32,7 @@ use etcd_cli::utl::encryption::{ENCRYPT_TO, recipients};
 use etcd_proto::etcdserverpb::SnapshotRequest;
 
 const PLAINTEXT: &str = "the member encrypts its data at rest, but this snapshot is in plaintext: \
-                         give --encrypt-to, or for etcd-backup.timer set BACKUP_ENCRYPT_TO in \
+                         pass --encrypt-to, or for etcd-backup.timer set BACKUP_ENCRYPT_TO in \
                          /etc/etcd/backup.conf";
 
 pub(crate) static COMMAND: Command = Command {
@@ -134,8 +134,8 @@ impl PartFile {
             let is_there = std::fs::metadata(&entry).is_ok_and(|there| there.ino() == own.ino());
             if locked == Err(Errno::WOULDBLOCK) || !is_there {
                 return Err(interrupted(format!(
-                    "{shown} belongs to another `snapshot save`: wait for it to finish, or save \
-                     under another name"
+                    "{shown} is being written by another `snapshot save`: wait for it to finish, \
+                     or save under another name"
                 )));
             }
             Ok(())
@@ -259,7 +259,7 @@ mod tests {
         let first = PartFile::begin(path.clone()).unwrap();
         assert_eq!(first.file.metadata().unwrap().len(), 0);
         let refused = PartFile::begin(path.clone()).err().and_then(|failure| failure.message);
-        assert!(refused.unwrap().contains("belongs to another `snapshot save`"));
+        assert!(refused.unwrap().contains("is being written by another `snapshot save`"));
         assert!(path.exists());
         drop(first);
         assert!(!path.exists());

@@ -14,7 +14,8 @@ pub(super) fn cap_busiest(summary: &Summary, order: Order) -> (&'static str, Str
             return (text, String::new());
         }
         ("", "") => {
-            let text = "The busiest client needs a user or a certificate for `etcdctl limit set`.";
+            let text = "The busiest client has no user or certificate, so `etcdctl limit set` \
+                 cannot limit it.";
             return (text, String::new());
         }
         ("", certificate) => ("certificate", certificate),

@@ -52,11 +52,14 @@ pub(crate) static COMMAND: Command = Command {
     arguments: Arguments::None,
     min_prefix: 2,
     run: Some(|_, parsed, environment| block_on(run(parsed, environment))),
-    description: "Shows requests and bytes a second in the whole cluster: by client, method, prefix and key, with\n\
-                  members, watchers and leases. It also shows the `etcdctl limit set` command that caps the\n\
+    description: "Shows requests and bytes per second in the whole cluster: by client, method, \
+                  prefix and key,\n\
+                  with members, watchers and leases. It also shows the `etcdctl limit set` \
+                  command that caps the\n\
                   busiest client. With authentication it needs the root role.\n\n\
                   Keys: q quits, p pauses, s changes the order, Tab shows the next list alone.\n\
-                  With --once, with -w json or -w table, or without a terminal, it prints one interval and exits.",
+                  With --once, with -w json or -w table, or without a terminal, it prints one \
+                  interval and exits.",
     example: "top",
     ..command("top", "[flags]", "Shows the busiest clients, methods, prefixes and keys, live")
 };

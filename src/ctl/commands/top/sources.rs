@@ -213,7 +213,7 @@ impl<'a> Sources<'a> {
         match source.position() {
             Some(position) if position.member == member.id => Some(state),
             Some(_) if is_advertised && state.is_reachable() => Some(State::Down(format!(
-                "{} leads to another member; add this member's own address to --endpoints",
+                "{} connects to another member; add this member's own address to --endpoints",
                 source.url
             ))),
             // An endpoint that has yet to respond may turn out to be any member.
@@ -229,7 +229,8 @@ impl<'a> Sources<'a> {
             let reason = match &member.state {
                 State::Denied(reason) => {
                     let text = format!(
-                        "{}: top needs the root role; give --user, or the --cert of such a user",
+                        "{}: top needs the root role; pass --user or --cert for a user with that \
+                         role",
                         escape(reason.as_bytes())
                     );
                     return Failure::new(ExitKind::Error, text);

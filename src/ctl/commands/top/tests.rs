@@ -111,7 +111,7 @@ fn the_advice_is_one_safe_command_or_says_why_there_is_none() {
     ] {
         assert_eq!(advice(user, certificate).1, format!("etcdctl limit set {words}"));
     }
-    for (user, reason) in [("root", "is root"), ("", "needs a user or a certificate")] {
+    for (user, reason) in [("root", "is root"), ("", "has no user or certificate")] {
         let (sentence, command) = advice(user, "");
         assert!(sentence.contains(reason) && command.is_empty(), "{sentence} {command}");
     }

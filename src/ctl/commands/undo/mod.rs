@@ -98,7 +98,7 @@ fn prefix(parsed: &Parsed) -> Result<Bytes, Failure> {
         ([], true) => Ok(Bytes::new()),
         ([prefix], false) if !prefix.is_empty() => Ok(bytes(prefix)),
         ([_], false) => Err(Failure::bad_args(
-            "the prefix is empty; if you mean all keys of the cluster, give --all-keys instead",
+            "the prefix is empty; if you mean all keys of the cluster, pass --all-keys instead",
         )),
         _ => Err(Failure::bad_args("undo takes either one prefix or --all-keys")),
     }
@@ -106,7 +106,7 @@ fn prefix(parsed: &Parsed) -> Result<Bytes, Failure> {
 
 fn confirm(count: usize) -> Result<(), Failure> {
     if !stdin().is_terminal() {
-        let text = "nothing was changed: without a terminal, give --yes to make these changes";
+        let text = "nothing was changed: without a terminal, pass --yes to make these changes";
         return Err(Failure::bad_args(text));
     }
     eprint!("Change {}? [y/N] ", keys(count));

@@ -93,7 +93,7 @@ fn title(prefix: &[u8], plan: &Plan) -> String {
             let Some(later) = plan.undone_by else { return title };
             return format!(
                 "{title}\nThe deletions of revision {later} only revert that revision, so they \
-                 are treated as an earlier undo. To undo those deletions instead, give \
+                 are treated as an earlier undo. To undo those deletions instead, pass \
                  --to-revision={}.",
                 later - 1
             );
@@ -117,9 +117,12 @@ fn changes(changes: &[Change]) -> [List<'_>; 5] {
         list("revert", "Revert", "", |one| one.action() == Action::Revert),
         list("delete", "Delete", "", |one| one.action() == Action::Delete),
         list("forced", "Of these, overwrite", " in conflict", |one| one.is_conflict),
-        list("without_lease", "Of these, write", " without the lease, which has ended", |one| {
-            one.is_expired
-        }),
+        list(
+            "without_lease",
+            "Of these, write",
+            " without the lease, which no longer exists",
+            |one| one.is_expired,
+        ),
     ]
 }
 
@@ -131,7 +134,7 @@ fn left(left: &[(Bytes, Reason)]) -> [List<'_>; 3] {
     [
         list(
             "conflicts",
-            " in conflict, changed since or on a live lease (see --force)",
+            " in conflict, modified later or attached to an active lease (see --force)",
             Reason::Conflict,
         ),
         list("expired", " whose lease has ended (see --restore-expired)", Reason::Expired),

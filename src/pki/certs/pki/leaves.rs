@@ -92,10 +92,9 @@ impl Pki {
             (_, Some(key)) if !key.satisfies(self.key_type) => {
                 return Err(CertError::Exists {
                     path: files.key.clone(),
-                    detail:
-                        "is not of the type in --key-type; to replace it, renew its certificate \
+                    detail: "does not match --key-type; to replace the key, renew its certificate \
                              with that flag (see `etcd cert renew --help`)"
-                            .to_owned(),
+                        .to_owned(),
                 });
             }
             (Some(text), Some(key)) => {
@@ -222,8 +221,8 @@ impl Pki {
         };
         if self.layout.is_separated() && !owns() {
             return Err(to_error(format!(
-                "its key is not in {}; delete both files, and reissue them with `etcd cert \
-                 init` or `etcd cert issue`",
+                "the certificate's key is not in {}; delete both files, and reissue them with \
+                 `etcd cert init` or `etcd cert issue`",
                 files.key.display()
             )));
         }

@@ -147,8 +147,8 @@ impl Pki {
             ErrorKind::PermissionDenied => CertError::Content {
                 what: ca.display().to_string(),
                 detail: format!(
-                    "the directory belongs to another user: run the command as root, or give it \
-                     to the owner of the PKI directory: chown -R --reference={} {}",
+                    "the directory belongs to another user: run the command as root, or transfer \
+                     the directory to the owner of the PKI directory: chown -R --reference={} {}",
                     layout.dir().display(),
                     ca.display()
                 ),

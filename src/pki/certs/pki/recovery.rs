@@ -92,8 +92,8 @@ fn check_vouched_for(
 ) -> Result<(), CertError> {
     let Some(ca) = cas.iter().find(|ca| !is_own(ca) && !more.contains(ca)) else { return Ok(()) };
     let detail = format!(
-        "the given key has not signed the CA {:?} for this file; remove that CA from the file, \
-         or, if you trust the CA, pass your own copy with --trust",
+        "the root key that you passed has not signed the CA {:?} for this file; remove that CA \
+         from the file, or, if you trust the CA, pass your own copy with --trust",
         ca.subject
     );
     Err(CertError::Content { what: path.display().to_string(), detail })

@@ -121,7 +121,7 @@ impl Pki {
         }
         let kind = if has_match { "" } else { " without a known certificate" };
         let detail = format!(
-            "the list of revoked names has {count} names, and takes no more{kind}; nothing was \
+            "the list of revoked names has {count} names, and cannot hold more{kind}; nothing was \
              revoked. Use `etcd cert list` and `etcd cert revoke SERIAL`, or `etcd cert token \
              revoke ID`"
         );
@@ -152,7 +152,8 @@ impl Pki {
         let own_id = self.machine_id()?;
         let is_replaced = new.iter().any(|name| name.replaces(&own_name, own_id));
         if !own.is_empty() && (is_dismissed || is_replaced) && !is_rotating {
-            let text = "While this file exists, these CA keys sign nothing. The machine has left, or was replaced.\n";
+            let text = "While this file exists, these CA keys cannot be used for signing. The \
+                 machine has left the cluster, or was replaced.\n";
             write_all(&[New::private(&self.layout.retired(), text, self.ca_owner)])?;
         }
         // Last, so that all of this is repeated after a crash.

@@ -354,7 +354,7 @@ impl Pki {
 fn key_in(path: &Path) -> Result<Key, CertError> {
     Key::read(path)?.ok_or_else(|| CertError::NoCa {
         path: path.to_owned(),
-        detail: "put it back at that path temporarily, and repeat the command; the new CA is \
+        detail: "put the key back at that path temporarily, and repeat the command; the new CA is \
             signed with that key too, so that clients that know only the old root are not locked \
             out"
         .to_owned(),

@@ -52,8 +52,9 @@ impl ServerNames {
 
     fn entry(&mut self, name: &str) -> Result<&mut Change, CertError> {
         let to_error = |detail| CertError::Name { name: name.to_owned(), detail };
-        let name = canonical(name)
-            .ok_or_else(|| to_error("give a host name or an address, without scheme and port"))?;
+        let name = canonical(name).ok_or_else(|| {
+            to_error("specify a host name or an address, without a scheme or port")
+        })?;
         if self.0.len() >= MAX_NAMES && !self.0.contains_key(&name) {
             return Err(to_error(
                 "a cluster can have at most 128 shared server names, including removed names",

@@ -173,7 +173,7 @@ pub fn separate_cas(dir: &Path) -> Result<Option<Step>, CertError> {
     let differs = |side| key(&old, side).is_some_and(|own| Some(own) != key(&new, side));
     if Side::ALL.into_iter().any(differs) {
         let detail = format!(
-            "holds other CAs than {}; move one of the two directories away",
+            "holds different CAs from {}; move one of the two directories away",
             from.display()
         );
         return Err(CertError::Exists { path: to, detail });

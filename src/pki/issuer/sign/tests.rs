@@ -114,7 +114,7 @@ fn renewal_needs_a_valid_certificate_and_its_key() {
 
     // Rejected: a certificate of another CA, and a request signed with the wrong key.
     let stranger = Fixture::new().pair("db1", &["db1"], HOUR);
-    assert!(renew(&stranger.request(&new)).contains("not signed here"));
+    assert!(renew(&stranger.request(&new)).contains("not signed by this issuer"));
     let thief = Pair { key: Key::generate().unwrap(), ..fixture.pair("db1", &["db1"], HOUR) };
     assert!(renew(&thief.request(&new)).contains("not signed with the key"));
     // Rejected: a signature that was made for another CSR.
@@ -209,7 +209,9 @@ fn a_token_brings_no_name_of_the_issuer_and_no_certificate_of_another_role() {
     assert!(refused(fixture.signer.enrol(&client, &[], "there")).contains("is for a member"));
     let wrong = Credential { secret: b"guessed".to_vec().into(), ..credential.clone() };
     let guessed = EnrolRequest { credential: Some(wrong), ..both("db2") };
-    assert!(refused(fixture.signer.enrol(&guessed, &[], "there")).contains("not known here"));
+    assert!(
+        refused(fixture.signer.enrol(&guessed, &[], "there")).contains("not known to this issuer")
+    );
     let named = both("Issuer.etcd.invalid.");
     assert!(refused(fixture.signer.enrol(&named, &[], "there")).contains("not allowed as a name"));
 }

@@ -214,7 +214,7 @@ fn an_archive_whose_agent_has_stopped() {
     running.wait_end();
     clock.set(HOUR);
     let silent = operator.finds("backup", "The last backup in archive is 1h");
-    assert_has(&silent["remedies"][0], "Do not restart an agent that runs");
+    assert_has(&silent["remedies"][0], "Do not restart a running agent");
     assert_has(&silent["remedies"][1], "If no archive agent is running");
     let _running = Process::start(&mut operator.shell(&agent));
     operator.loses(&["backup"]);

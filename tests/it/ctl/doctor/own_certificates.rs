@@ -127,7 +127,7 @@ fn broken_settings_a_lost_disk_and_a_lost_machine() {
     spare.operator.finds("retired", "as revoked");
     drop(member);
     spare.run("etcd leave m3");
-    spare.operator.finds("retired", "without their keys");
+    spare.operator.finds("retired", "but not their private keys");
     let report = spare.operator.report();
     assert_eq!(report["status"], "unknown");
     assert_lacks(&report, "systemctl");

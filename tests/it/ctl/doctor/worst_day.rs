@@ -17,10 +17,10 @@ fn beside_a_waiting_member(cluster: &Cluster) -> (Operator, Value) {
     operator.set("ETCDCTL_COMMAND_TIMEOUT", TIMEOUT);
     operator.write("state", STARTING);
     let report = operator.until("the waiting member", |report| {
-        finding(report, "no-quorum", "m0 runs, and waits for a quorum").is_some()
+        finding(report, "no-quorum", "m0 is running, and is waiting for a quorum").is_some()
     });
     assert_eq!(report["findings"][0]["id"], "no-quorum");
-    let service = finding(&report, "service", "the member runs, and waits for").unwrap();
+    let service = finding(&report, "service", "the member is running, and is waiting for").unwrap();
     for name in ["m1", "m2"] {
         assert_has(&report["findings"][0], &format!("{name} does not respond"));
         assert_has(&service["evidence"], name);
@@ -51,7 +51,7 @@ async fn the_last_survivor_has_rebooted() {
         assert_eq!((ended.code, ended.stderr.as_str()), (Some(2), ""));
     }
     elsewhere.set("ETCDCTL_COMMAND_TIMEOUT", TIMEOUT);
-    assert_lacks(&elsewhere.finds("no-response", "waits for a quorum"), "firewall");
+    assert_lacks(&elsewhere.finds("no-response", "waiting for a quorum"), "firewall");
     let mut wiped = Operator::beside(&cluster, 1);
     wiped.set("ETCDCTL_COMMAND_TIMEOUT", "3s");
     let data = cluster.members[1].data();

@@ -29,7 +29,7 @@ pub(super) fn undo_twice(tool: &Tool) {
         tool.txn(&rename);
         assert_eq!(twice(tool, "", 0), "a=1 b=1");
     }
-    let hint = format!("give --to-revision={}.", tool.revision() - 1);
+    let hint = format!("pass --to-revision={}.", tool.revision() - 1);
     assert!(tool.ok("undo /p/").contains(&hint));
     assert_eq!(tool.json("undo /p/ --dry-run")["plan"]["undone_by"], tool.revision());
     tool.ok("put /p/new 3");

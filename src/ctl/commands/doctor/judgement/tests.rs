@@ -261,9 +261,9 @@ fn a_wrong_clock_is_named_and_the_issuer_is_not_blamed_for_it() {
 #[test]
 fn an_issuer_has_its_members_name_and_its_true_state_on_any_machine() {
     for (port, roots, other_is_up, id, state) in [
-        (Port::Open, 2, 1, "issuer-waits", "runs, and waits"),
-        (Port::Open, 2, 0, "issuer-down", "runs, but"),
-        (Port::Open, 1, 1, "issuer-down", "runs, but"),
+        (Port::Open, 2, 1, "issuer-waits", "is running, but is waiting"),
+        (Port::Open, 2, 0, "issuer-down", "is running, but members"),
+        (Port::Open, 1, 1, "issuer-down", "is running, but members"),
         (Port::Closed, 2, 1, "issuer-down", "is down"),
         (Port::Unknown, 2, 1, "issuer-down", "is unreachable"),
     ] {
