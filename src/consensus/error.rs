@@ -62,7 +62,7 @@ pub enum MoveError {
     #[error("this member is not the leader")]
     NotLeader,
     /// The transferee is a learner or not a member.
-    #[error("the target is not a voter of this cluster")]
+    #[error("the target of the leadership transfer is not a voter of this cluster")]
     BadTarget,
     #[error("the target member did not become leader in time")]
     Timeout,
@@ -85,18 +85,19 @@ pub enum ConsensusError {
     )]
     LostData(MemberId),
     #[error(
-        "the other members no longer recognise the store of member {0}, in which damage was found: \
-         {1}. The store is kept. {advice}",
+        "the other members no longer recognise the store of member {0}, which is damaged: {1}. \
+         The store has not been deleted. {advice}",
         advice = .0.replacement_advice()
     )]
     Unrecognised(MemberId, String),
     #[error("member {0} {1}, as detected at an earlier startup. {advice}", advice = .1.advice())]
     Excluded(MemberId, Exclusion),
     #[error(
-        "`etcd recover` has replaced the cluster of member {0} with a new lineage, so the member \
-         no longer serves. The member's store is kept, and may hold writes that the recovered \
-         cluster lacks. Run `etcd rejoin` to set the store aside and join the recovered cluster; \
-         if `etcd recover` was interrupted on this machine, run it again instead"
+        "`etcd recover` has replaced the cluster of member {0} with a recovered cluster, so the \
+         member no longer serves. The member's store is kept, and may hold writes that the \
+         recovered cluster lacks. Run `etcd rejoin` to move the store to the set-aside directory \
+         and join the recovered cluster; if `etcd recover` was interrupted on this machine, run \
+         it again instead"
     )]
     Replaced(MemberId),
     /// The Raft log could not be read, written or decoded.

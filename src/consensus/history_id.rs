@@ -44,7 +44,8 @@ impl Node {
         } else if committed != Some(id) {
             let op = Op::MemberAttributes(history_attributes(id));
             if let Err(error) = self.proposer().propose_in(term, op).await {
-                tracing::debug!(%error, "the cluster's lineage ID is not committed yet");
+                tracing::debug!(%error, "the leader could not commit the cluster's lineage ID, which distinguishes \
+                     this cluster from a restored or recreated cluster");
             }
         }
     }

@@ -43,7 +43,7 @@ fn return_to_cluster(facts: &Facts, file: &Remembered, lists: &Lists) -> Step {
     }
     let reason = match lists.reasons().filter(|_| lists.views.is_empty()) {
         Some(reasons) => format!("no other member is reachable ({reasons})"),
-        None => "the cluster expects no new member at this machine's peer URLs".to_owned(),
+        None => "the cluster has no newly added member with this machine's peer URLs".to_owned(),
     };
     let path = file.path.clone();
     let data_dir = file.data_dir.clone();

@@ -50,11 +50,12 @@ impl Exclusion {
             Self::Differs => {
                 "The member's store is kept, and may hold the only copy of some writes: save the \
                  store with `etcdutl snapshot save`. Then run `etcd rejoin` on the member's \
-                 machine to set the store aside"
+                 machine to move the store to the set-aside directory and get the cluster's data"
             }
             Self::SecondProcess => {
-                "This data directory is a copy, and is kept. Leave it stopped, or start it with \
-                 --force-new-cluster at other peer URLs as a cluster of its own"
+                "This data directory is a copy of a running member's directory, and has not been \
+                 deleted. Do not start etcd on the copy, except as a separate cluster with \
+                 --force-new-cluster and different peer URLs"
             }
         }
     }

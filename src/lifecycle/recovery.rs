@@ -55,13 +55,13 @@ pub enum Objection {
     )]
     Serves(String),
     #[error(
-        "a majority of the voters is left, so they can have a quorum: start the stopped voters, \
-         and run `etcdctl doctor`"
+        "a majority of the voters is left, so the cluster can regain its quorum without a \
+         recovery: start the stopped voters, and run `etcdctl doctor`"
     )]
     Majority,
     #[error(
-        "{name} has newer data, up to revision {revision}; if that is the right data, run `etcd recover` \
-         without a backup on its machine"
+        "{name} has newer data, up to revision {revision}; if that is the right data, run `etcd \
+         recover` on that member's machine, and do not specify a backup"
     )]
     Newer { name: String, revision: i64 },
     #[error(
@@ -72,17 +72,18 @@ pub enum Objection {
         "{0} has data and is not among the backup's members, so the backup may belong to another cluster"
     )]
     Unrelated(String),
-    #[error("the backup was taken when no key had been written to its cluster yet")]
+    #[error("the backup is empty: it was taken before any key was written to the cluster")]
     Empty,
     #[error("a member may still be running, but rejected the request ({0})")]
     Refuses(String),
     #[error(
-        "cannot check whether the local data is newer, because it was not read; if etcd runs on this \
-         machine, stop it and try again"
+        "cannot check whether this machine has newer data, because its data directory was not \
+         read; if etcd runs on this machine, stop it and try again"
     )]
     Unread,
     #[error(
-        "this machine's store was refused or replaced by its cluster, which may have newer data"
+        "this machine's data may be out of date, because the cluster has rejected or replaced \
+         this member"
     )]
     Excluded,
 }

@@ -27,7 +27,7 @@ pub enum Refusal {
     GoEtcd,
     #[error(
         "the default data directory is empty, but a nearby directory holds data of a Go etcd: \
-         name the directory to use with --data-dir"
+         specify the directory to use with --data-dir"
     )]
     HidesGoData,
     #[error(
@@ -56,7 +56,10 @@ pub enum Refusal {
 /// Why a forced start is neither clearly the original member nor clearly a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Doubt {
-    #[error("the data directory was copied or moved, but this process has the member's peer URL")]
+    #[error(
+        "the data directory was copied or moved, but this process still uses the original \
+         member's peer URL"
+    )]
     Relocated,
     #[error("the other members do not reach this process at the member's peer URL")]
     NotCalled,
@@ -119,13 +122,13 @@ pub enum JoinError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MemberFileError {
     #[error(
-        "the member file {} cannot be read ({reason}), so this machine may have been a member: \
-         repair the file, or delete it to continue without it", path.display()
+        "the member file {} cannot be read ({reason}), so etcd cannot tell whether this machine \
+         already belongs to a cluster: repair the file, or delete it to skip this check", path.display()
     )]
     Unreadable { path: PathBuf, reason: String },
     #[error(
-        "the data directory {} is empty, and this member's store is in {}, as {} records: set \
-         --data-dir to that directory, or move its contents to the new one",
+        "the data directory {} is empty, and this member's store is in {}, according to {}: set \
+         --data-dir to the directory with the store, or move the store to the empty directory",
         configured.display(), recorded.display(), path.display()
     )]
     StoreElsewhere { path: PathBuf, configured: PathBuf, recorded: PathBuf },
@@ -152,7 +155,7 @@ pub enum Obstacle {
     #[error(transparent)]
     MemberFile(#[from] MemberFileError),
     #[error(
-        "this machine has no usable store and knows no other member: name the current members in \
+        "this machine has no usable store and knows no other member: list the current members in \
          --initial-cluster"
     )]
     NoOthers,
@@ -168,26 +171,26 @@ pub enum Obstacle {
     )]
     NoQuorum,
     #[error(
-        "member {id}, which this machine would replace, still responds at {url}: stop it there, or \
-         give this machine another name"
+        "member {id}, which this machine would replace, still responds at {url}: stop that \
+         member, or give this machine another name"
     )]
     StillResponds { id: MemberId, url: String },
     #[error(
         "{url} belongs to cluster {found}, and this machine to cluster {own}: correct \
-         --initial-cluster; to leave the old cluster on purpose, run `etcd rejoin TOKEN --force`, or \
-         delete the member file and move the store away"
+         --initial-cluster; to leave the old cluster on purpose, run `etcd rejoin TOKEN --force`, \
+         or delete the membership record (--member-file) and move the data directory away"
     )]
     OtherCluster { url: String, found: ClusterId, own: ClusterId },
     #[error(
-        "the members that respond, such as {url}, have a different cluster lineage than this \
-         machine and are not a majority of its cluster, so they may have been bootstrapped again \
-         by accident: start the other members; if the responding members have the right data, \
-         delete the member file and move the store away"
+        "the members that respond, such as {url}, were bootstrapped or restored separately from \
+         this machine, possibly by accident, and are not a majority of its cluster: start the \
+         other members; if the responding members have the right data, delete this machine's \
+         membership record (--member-file) and move its data directory away"
     )]
     OtherHistory { url: String },
     #[error(
-        "{one} and {other} belong to different clusters or lineages: name only members of the \
-         right cluster in --initial-cluster"
+        "{one} and {other} belong to different clusters, or were bootstrapped or restored \
+         separately: list only members of the right cluster in --initial-cluster"
     )]
     Ambiguous { one: String, other: String },
     #[error(
@@ -197,9 +200,8 @@ pub enum Obstacle {
     )]
     NeededForQuorum { command: String },
     #[error(
-        "this member cannot become a standby, because the other voters have no quorum without this \
-         member: add \
-         voters first, or start the voters that are down"
+        "this member cannot become a standby (a permanent learner), because the other voters have \
+         no quorum without this member: add voters first, or start the voters that are down"
     )]
     NeededAsVoter,
     #[error(
@@ -208,8 +210,8 @@ pub enum Obstacle {
     )]
     Refused { reason: String },
     #[error(
-        "this member's store is damaged, and no other member is known that has its data: name the \
-         other members in --initial-cluster, or restore a backup"
+        "this member's store is damaged, and no other member is known from which to copy the \
+         data: list the other members in --initial-cluster, or restore a backup"
     )]
     DamagedAlone,
     #[error(
@@ -220,19 +222,21 @@ pub enum Obstacle {
     #[error("member {0} is still catching up, and only one member is replaced at a time")]
     OtherRejoins(MemberId),
     #[error(
-        "{kept} damaged stores are set aside here already, so the disk may be failing: replace \
-         the disk, or delete those stores from set-aside in the data directory"
+        "{kept} damaged stores have already been replaced on this machine, so the disk may be \
+         failing: replace the disk, or, to allow another repair, delete the old stores from \
+         set-aside/ in the data directory"
     )]
     FailingDisk { kept: usize },
     #[error(
-        "{kept} stores that differed from the cluster are set aside here already, so this machine \
-         may be faulty: check the machine, and replace the member by hand or delete those stores \
-         from set-aside"
+        "{kept} stores that differed from the cluster have already been replaced on this machine, \
+         so the machine may be faulty: check the machine, then replace the member by hand or \
+         delete the old stores from set-aside/ in the data directory"
     )]
     KeepsDiffering { kept: usize },
     #[error(
-        "the disk has no room for a new store beside the damaged one: free twice the store's size, \
-         or replace the member by hand and delete the store that is set aside"
+        "the disk has no room for a new store beside the damaged one: free twice the store's \
+         size, or replace the member by hand and delete the damaged store from set-aside/ in the \
+         data directory"
     )]
     NoRoom,
 }

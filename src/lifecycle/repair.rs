@@ -122,13 +122,18 @@ impl fmt::Display for Cause {
             Self::LostData => "This member has lost data",
             Self::Differs => "This member differs from a majority of the cluster",
             Self::Damaged => "This member has a damaged file",
-            Self::Demoted => "This member is a voter but has the setting `standby`",
+            Self::Demoted => {
+                "This member is a voter but is configured as a permanent learner (`standby`)"
+            }
             Self::Removed => "This member was removed from the cluster",
             Self::OtherHistory => {
-                "This member has a different cluster lineage than the other members"
+                "This member was bootstrapped or restored separately from the other members"
             }
         };
-        write!(out, "{wrong}, so its store will be set aside, and it will")
+        write!(
+            out,
+            "{wrong}, so its store will be moved to the set-aside directory, and the member will"
+        )
     }
 }
 

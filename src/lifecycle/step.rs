@@ -169,16 +169,18 @@ impl fmt::Display for Step {
         let reason = match self {
             Self::Resume(_) | Self::OpenStore => "the data directory holds a store",
             Self::ForceNew => {
-                "--force-new-cluster is set, and this store is a copy or the other members are not serving as a majority"
+                "--force-new-cluster takes effect, because this data directory is a copy or the \
+                 other members are not serving with a quorum"
             }
             Self::Bootstrap { .. } => {
-                "this member has no data and is in the initial cluster, and no peer reports \
-                 that it has served"
+                "this member has no data and is in the initial cluster, and no peer reports that \
+                 this member has run before"
             }
             Self::Join { member, url, .. } => {
                 return write!(
                     out,
-                    "this member has no data, and {url} expects the member {member}"
+                    "this member has no data, and joins as member {member}, which the cluster at \
+                     {url} already lists"
                 );
             }
             Self::Proxy => "the data directory belongs to a proxy, or is empty and --proxy is set",
@@ -186,32 +188,36 @@ impl fmt::Display for Step {
             Self::ReadInitialCluster => {
                 "this member has no data, so the initial cluster configuration applies"
             }
-            Self::ListMembers => "the other members may know whether this member has run before",
+            Self::ListMembers => "asking the other members whether this member has run before",
             Self::MatchUrls(_) => {
-                "no listed member's peer URLs literally match the advertised peer URLs"
+                "resolving host names, because no entry of the member list has exactly this \
+                 member's advertised peer URLs"
             }
             Self::SurveyStandings => {
-                "the other members may remember this member with a different data directory"
+                "asking the other members whether this member previously ran with a different \
+                 data directory"
             }
             Self::AwaitCall => {
-                "--force-new-cluster is set while a majority is running; contact from the \
-                 majority shows that this process is the original member and not a copy"
+                "--force-new-cluster is set while a majority is running; waiting for those \
+                 members to contact this process, to tell whether it is the original member or a \
+                 copy"
             }
             Self::UndoConversion => "a conversion was interrupted",
             Self::Convert { .. } => "the data directory was written by the Go etcd",
             Self::Repair(repair) => return repair.fmt(out),
             Self::SetAside => {
-                "a quorum runs with the cluster lineage that the ConfigMap records, and this \
-                 store has a different lineage"
+                "the cluster that the ConfigMap records has a quorum, and this pod's data comes \
+                 from a different bootstrap or restore"
             }
             Self::TakeRestore(_) => {
                 "the ConfigMap requests a restore, and the restored store is ready"
             }
             Self::Hold | Self::Stop => {
-                "the ConfigMap requests a recovery or records a different cluster lineage"
+                "the ConfigMap requests a recovery, or shows that this pod's data comes from a \
+                 different bootstrap or restore than the cluster's data"
             }
             Self::RecordEmpty | Self::RecordStore(_) | Self::RecordHistory => {
-                "the ConfigMap records no cluster lineage"
+                "the cluster's identity (lineage ID) is not yet recorded in the ConfigMap"
             }
             Self::RecordRestored(_) => {
                 "the ConfigMap requests a restore that has already completed"
@@ -219,13 +225,17 @@ impl fmt::Display for Step {
             Self::RecordCopy(_) | Self::RefillCas | Self::CreateCas => {
                 "the Kubernetes Secret for the CAs is empty"
             }
-            Self::Serve => "the ConfigMap or all other members confirm the cluster lineage",
+            Self::Serve => {
+                "the ConfigMap or all other members confirm that this pod's data belongs to the \
+                 current cluster"
+            }
             Self::RefuseRecovery { .. } => "another pod has a newer log than this pod",
             Self::Wait(Wait::PeerHasData(url)) => {
                 return write!(
                     out,
-                    "the member at {url} has data and is still starting, so a bootstrap would hide \
-                     that data; the log of that member says what it waits for"
+                    "the member at {url} has data and is still starting, so this member does not \
+                     bootstrap a new, empty cluster; the log of that member says what it waits \
+                     for"
                 );
             }
             Self::Wait(Wait::FormerStore { identity, silent }) => {

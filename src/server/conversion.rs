@@ -62,7 +62,12 @@ pub(super) async fn run(
     reporter: &StatusReporter,
 ) -> Result<(), ServerError> {
     let dir = GoDataDir::find(&config.member.data_dir, config.member.wal_dir.as_deref())?;
-    let dir = dir.ok_or_else(|| refusal(config, "the data directory changed during startup"))?;
+    let dir = dir.ok_or_else(|| {
+        refusal(
+            config,
+            "the files of the Go etcd disappeared from the data directory during startup",
+        )
+    })?;
     let (prepared, own) = watch::channel(None);
     let (posted, mut callers) = mpsc::channel(MAX_CALLERS);
     let listeners =
@@ -77,7 +82,7 @@ pub(super) async fn run(
             wait_for_majority(config, credentials, &own, &converted.members, &mut callers, report);
         waited.await.map_err(|error| refusal(config, error))?;
     }
-    reporter.set_phase(Phase::Working("setting the files of the Go etcd aside"));
+    reporter.set_phase(Phase::Working("moving the files of the Go etcd to a backup directory"));
     let is_frozen = converted.is_frozen;
     let (kept, _) = tokio::join!(blocking(move || converted.exchange()), listeners.stop());
     log_result(&kept.map_err(|error| refusal(config, error))?, is_frozen);

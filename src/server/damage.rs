@@ -68,14 +68,14 @@ impl DamageWatch {
     fn keep_metrics(&self) -> impl Future<Output = ()> + use<> {
         let help = "1 while the store of this member is known to be damaged.";
         let is_damaged = self.registry.gauge("etcd_rs_store_damaged", help);
-        let help =
-            "The number of damaged stores that repairs have set aside and that are still on disk.";
+        let help = "The number of damaged stores that repairs have replaced and that are still kept in \
+             the set-aside directory.";
         let kept = self.registry.gauge("etcd_rs_damaged_stores_set_aside", help);
-        let help = "The number of stores on disk that were set aside because they differed from the \
-             cluster.";
+        let help = "The number of old stores kept in the set-aside directory because their data differed \
+             from the other members' data.";
         let differing = self.registry.gauge("etcd_rs_differing_stores_set_aside", help);
-        let help = "The number of stores on disk that were set aside because they have a different \
-             cluster lineage.";
+        let help = "The number of old stores kept in the set-aside directory because they come from a \
+             different bootstrap or restore than the cluster.";
         let foreign = self.registry.gauge("etcd_rs_foreign_stores_set_aside", help);
         let data_dir = self.config.member.data_dir.clone();
         let mut found = self.reader.damage().subscribe();

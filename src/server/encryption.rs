@@ -35,8 +35,8 @@ pub(super) fn apply(
     for store in others.unwrap_or_default() {
         tracing::warn!(
             dir = %store.display(),
-            "a store that was set aside is in plaintext or encrypted with another key: remove it \
-             once it is not needed"
+            "an old store in the set-aside directory is in plaintext or encrypted with another \
+             key: delete the old store once you no longer need it"
         );
     }
     registry

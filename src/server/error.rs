@@ -77,9 +77,9 @@ pub enum ServerError {
     },
     /// The default data directory is empty, and the data of a Go etcd lies near it.
     #[error(
-        "{} holds the data of a Go etcd, which this etcd cannot read, and {} would be an empty \
-         store in its place: {}; to start with an empty store, name the directory yourself: \
-         --data-dir {}, or ETCD_DATA_DIR={}",
+        "{} holds the data of a Go etcd, which this etcd cannot read, and starting in {} would \
+         create an empty store instead: {}; to start with an empty store, specify the directory \
+         explicitly: --data-dir {}, or ETCD_DATA_DIR={}",
         old.display(), new.display(), KEEP_KEYS, new.display(), new.display()
     )]
     InPlaceOf {

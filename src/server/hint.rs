@@ -54,7 +54,10 @@ impl<'a> Hints<'a> {
     }
 
     pub(super) fn after_removal(&self) -> Option<String> {
-        self.say("to set the store aside and make this machine a member again", &Advice::Rejoin)
+        self.say(
+            "to move the old data to the set-aside directory and make this machine a member again",
+            &Advice::Rejoin,
+        )
     }
 
     /// What ends the wait of a member that cannot rejoin by itself.
@@ -66,8 +69,8 @@ impl<'a> Hints<'a> {
         match obstacle {
             Obstacle::Unreachable { .. } if has_member_file => Some(
                 "members that are also waiting to rejoin do not respond; if all members have lost \
-                 their data, restore a backup on each, or delete the member files to start an \
-                 empty cluster"
+                 their data, restore a backup on each, or delete each machine's membership record \
+                 (--member-file) to start an empty cluster"
                     .to_owned(),
             ),
             Obstacle::NoHealthyQuorum | Obstacle::KeepsDiffering { .. } | Obstacle::NoRoom => {
@@ -123,7 +126,7 @@ impl<'a> Hints<'a> {
 
     fn repeat_join(&self) -> Option<String> {
         unfinished_join(self.config)?;
-        self.say("this machine's join is unfinished; to repeat it", &Advice::Join)
+        self.say("this machine has not finished joining the cluster; to try again", &Advice::Join)
     }
 
     fn rejoin(&self) -> Option<String> {

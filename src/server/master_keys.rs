@@ -67,7 +67,9 @@ async fn wait_for(
             return Err(error);
         }
         if !is_reported {
-            reporter.set_phase(Phase::Waiting("the key service is not ready"));
+            reporter.set_phase(Phase::Waiting(
+                "the key service is not ready to unlock the data encryption key",
+            ));
             tracing::warn!(%error, ?timeout, "waiting for the key service before starting");
             is_reported = true;
         }

@@ -144,7 +144,8 @@ impl StoreOpener<'_> {
             data_dir.mark_started(entry.identity.to_text().as_bytes())?;
         }
         if let Err(error) = location_mark::write(data_dir.root(), data_dir.root()) {
-            tracing::warn!(%error, "cannot write member/location; etcd will try again at the next startup");
+            tracing::warn!(%error, "cannot record the data directory's location in the file member/location, which \
+                 is used to detect a copied directory; etcd will try again at the next startup");
         }
         Ok(Stores { data_dir, space, wal, recovered, machine, reader, compacts_near_quota })
     }

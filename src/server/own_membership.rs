@@ -66,12 +66,13 @@ fn record_standby(config: &Config, node: Node, supervisor: &Supervisor) {
                 Ok(_) => break,
                 Err(ChangeError::NotLearner) => {
                     let hints = Hints::of_this_process(&config);
-                    let hint = hints.say("to make this member a standby", &Advice::Rejoin);
+                    let hint = hints.say("to make this member a standby (a permanent learner)", &Advice::Rejoin);
                     tracing::warn!(hint, "--standby is set, but this member is a voter");
                     break;
                 }
                 Err(error) => quiet.log(|hidden| {
-                    tracing::warn!(%error, hidden, "failed to record this member as a standby; the leader must run 0.11.0 or later");
+                    tracing::warn!(%error, hidden, "failed to record this member as a standby (a permanent learner); the \
+                         leader must run 0.11.0 or later");
                 }),
             }
             stop.sleep(pause).await;
@@ -88,8 +89,9 @@ pub(super) async fn warn_if_moved(config: &Config, node: &Node) {
             tracing::warn!(
                 "local-member-id" = %node.id(),
                 "this member is not in the member list of its data directory; unless it has just \
-                 joined or was removed, member/ was moved here without its header: copy the file \
-                 `format` from the original data directory to member/format"
+                 joined or was removed, the member/ subdirectory was moved here without its \
+                 format file: copy the file `format` from the original data directory to \
+                 member/format"
             );
         }
         return;

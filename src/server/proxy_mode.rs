@@ -168,7 +168,8 @@ impl Running {
                 match self.proxy.set_endpoints(members.client_urls.clone()) {
                     Ok(()) => tracing::info!(endpoints, "the members of the cluster have changed"),
                     Err(error) => {
-                        tracing::warn!(%error, endpoints, "cannot use the addresses of the members");
+                        tracing::warn!(%error, endpoints, "the proxy cannot switch to the members' new client URLs, and keeps \
+                             its current endpoints");
                         continue;
                     }
                 }

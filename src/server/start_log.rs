@@ -98,8 +98,8 @@ pub(super) fn go_etcd_data(config: &Config, contents: &Contents) {
         tracing::warn!(
             "data-dir" = %std::path::absolute(root).unwrap_or_else(|_| root.clone()).display(),
             found = %old.display(),
-            "creating an empty store, as --data-dir names a new directory; the data of a Go etcd \
-             that was found nearby is not read; {}",
+            "creating an empty store, because --data-dir is a new directory; the data of a Go \
+             etcd that was found nearby is not read; {}",
             go_etcd_data::KEEP_KEYS
         );
     }

@@ -447,9 +447,9 @@ fn log_note(note: &Note, config: &Config) {
         Note::OtherHistory => tracing::error!(
             hint = Hints::of_this_process(config)
                 .say("to discard this member's data", &Advice::Rejoin),
-            "this member has a different cluster lineage than the other members, and you must \
-             decide whose data is right; to discard this member's data, rejoin or empty the data \
-             directory"
+            "this member was bootstrapped or restored separately from the other members, and you \
+             must decide whose data is right; to discard this member's data, run `etcd rejoin` or \
+             empty the data directory"
         ),
         Note::WithoutApi(error) => {
             tracing::warn!(

@@ -39,7 +39,7 @@ pub(super) async fn stop(running: Running, supervisor: &Supervisor, notifier: &N
     }
     drop(data_dir);
     if !overrun.is_empty() {
-        tracing::warn!(tasks = ?overrun, "tasks did not stop within their deadline");
+        tracing::warn!(tasks = ?overrun, "background tasks did not stop in time during shutdown");
     }
     tracing::info!("closed etcd server");
 }

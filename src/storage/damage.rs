@@ -61,7 +61,8 @@ impl DamageRecord {
         if let Some(Err(error)) = self.0.marker.as_ref().map(fs::remove_file)
             && error.kind() != io::ErrorKind::NotFound
         {
-            tracing::warn!(%error, "failed to remove the record of damage");
+            tracing::warn!(%error, "the store is no longer damaged, but the marker file member/damaged could not be \
+                 removed");
         }
         self.0.found.send_replace(None);
     }

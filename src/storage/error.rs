@@ -37,8 +37,9 @@ pub enum StorageError {
     )]
     OtherFileSystem { folder: PathBuf },
     #[error(
-        "{} shows that a conversion was interrupted, with another --wal-dir: start with the \
-         --wal-dir that this file names, or without the flag if the file names no directory", marker.display()
+        "{} shows that a conversion was interrupted while using a different --wal-dir: start with \
+         the --wal-dir that is recorded in this file, or without the flag if the file records no \
+         directory", marker.display()
     )]
     InterruptedExchange { marker: PathBuf },
     #[error(
@@ -71,7 +72,8 @@ pub enum StorageError {
          lost", wal.display(), member.display()
     )]
     NoLog { member: PathBuf, wal: PathBuf },
-    #[error("--wal-dir {} cannot be used, as the member needs {}: choose another name", wal.display(), reserved.display())]
+    #[error("--wal-dir {} cannot be used, because etcd reserves {} for its own files: choose another \
+         directory", wal.display(), reserved.display())]
     ReservedName { wal: PathBuf, reserved: PathBuf },
     /// The work directory of an offline tool already exists.
     #[error(
@@ -82,18 +84,22 @@ pub enum StorageError {
     Unfinished { path: PathBuf },
     /// A tool has begun to fill the data directory, and has not completed it.
     #[error(
-        "{} has no data, because a follow, restore, recovery or import into it has failed, was stopped or still runs: let that command complete; to begin with an empty store, or to join a running cluster, remove {}", dir.display(), mark.display()
+        "{} has no data, because the command that fills it (a restore, a recovery, an import, or \
+         following another cluster) has failed, was stopped or is still running: let that command \
+         complete; to begin with an empty store, or to join a running cluster, remove {}", dir.display(), mark.display()
     )]
     Unfilled { dir: PathBuf, mark: PathBuf },
     #[error(
         "{} has format version {found}, this build reads up to version {known}: use the etcd version that wrote it", header.display()
     )]
     UnknownVersion { header: PathBuf, found: u64, known: u64 },
-    #[error("{} is encrypted, and no key is given: name master key {master_id} with --encryption-key", dir.display())]
+    #[error("{} is encrypted, and no key is given: specify master key {master_id} with \
+         --encryption-key", dir.display())]
     MissingKey { dir: PathBuf, master_id: String },
     #[error(
         "{} is encrypted with master key {master_id}, which is not among those given ({given}): \
-         name it with --encryption-key, or with --encryption-old-keys to change to another",
+         specify that key with --encryption-key, or with --encryption-old-keys if you are \
+         changing keys",
         dir.display()
     )]
     WrongKey { dir: PathBuf, master_id: String, given: String },
@@ -219,8 +225,8 @@ fn foreign_log_advice(own: Option<&Path>) -> String {
             own.display()
         ),
         None => {
-            "check --data-dir and --wal-dir; if the log's member was removed on purpose, move the \
-             log away, too"
+            "check --data-dir and --wal-dir; if you deliberately removed the member that wrote \
+             this WAL, move the WAL files away too"
                 .to_owned()
         }
     }

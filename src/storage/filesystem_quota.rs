@@ -84,7 +84,8 @@ impl Quotas {
         }
         REPORTED.call_once(|| {
             let device = self.device.display().to_string();
-            let hint = "the process must see the device, and be allowed the system call quotactl";
+            let hint = "to read disk quotas, etcd needs access to the disk's device file and permission \
+                 to use the quotactl system call";
             if self.are_expected {
                 tracing::warn!(device, %error, hint, "{MESSAGE}");
             } else {

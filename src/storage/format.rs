@@ -104,10 +104,12 @@ pub(super) fn decode(path: &Path, text: &str) -> Result<Header, StorageError> {
         Some("starting") => Ok(Phase::Starting),
         Some(started) => {
             started.strip_prefix("started ").and_then(unhex).map(Phase::Started).ok_or_else(|| {
-                damaged(path, "the third line of the format file has no known phase")
+                damaged(path, "the third line of the format file has an invalid `phase:` value")
             })
         }
-        None => Err(damaged(path, "the third line of the format file has no phase")),
+        None => {
+            Err(damaged(path, "the third line of the format file does not begin with `phase:`"))
+        }
     }?;
     let store = body.lines().find_map(|line| line.strip_prefix("store: "));
     let store = store.map(str::parse).transpose();

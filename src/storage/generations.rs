@@ -228,7 +228,9 @@ fn valid(current: &Path, must_exist: bool) -> Result<u64, StorageError> {
         Ok(bytes) => {
             read_current(&String::from_utf8_lossy(&bytes)).ok_or_else(|| StorageError::Damaged {
                 path: current.to_path_buf(),
-                why: "the file does not hold a number and its checksum".to_owned(),
+                why: "the file should contain the number of the current state database and a \
+                     checksum, but its contents are invalid"
+                    .to_owned(),
             })
         }
         Err(e) if e.kind() == io::ErrorKind::NotFound && !must_exist => {

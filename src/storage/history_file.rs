@@ -29,7 +29,8 @@ impl HistoryFile {
     pub fn read(&self) -> Result<Option<HistoryRecord>, StorageError> {
         match self.verified() {
             Err(StorageError::Damaged { .. }) => {
-                tracing::warn!(path = %self.0.display(), "ignored a damaged lineage file (member/history)");
+                tracing::warn!(path = %self.0.display(), "ignored the damaged file member/history, which identifies this data \
+                     directory to the other members; they may reject this member");
                 Ok(None)
             }
             read => read,

@@ -148,7 +148,7 @@ impl Connector {
                 Err(status) if !is_from_recipient(&status) => {
                     on_error(&status);
                     failures.push(format!(
-                        "{url} does not lead to the expected member: {}",
+                        "cannot reach the expected member at {url}: {}",
                         status.message()
                     ));
                 }

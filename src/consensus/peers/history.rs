@@ -91,8 +91,8 @@ impl HistoryGuard {
         trail.load(&parts.machine, is_exact).map_err(ConsensusError::Log)?;
         let findings = Findings::new(random()?, trail, &parts.registry);
         findings.leave_content_to_checks(parts.settings.leaves_content_to_checks);
-        let help = "Peer requests rejected because the sender has a different cluster lineage or has \
-             lost data.";
+        let help = "Peer requests rejected because the sender has lost data, or was bootstrapped or \
+             restored separately from this member.";
         Ok(Self(Opaque::new(Inner {
             member: parts.identity.member,
             file: parts.history.clone(),
@@ -154,7 +154,8 @@ impl HistoryGuard {
         let known = leader.store.as_ref().and_then(|store| store.lineage.incarnations.get(&own));
         if self.incarnation_of(own).zip(known).is_some_and(|(new, old)| supersedes(new, *old)) {
             return Err(Status::unavailable(
-                "the leader has not yet recorded this member's new store",
+                "this member has a new data directory, and rejects the leader's requests until \
+                 the leader has recorded that change",
             ));
         }
         self.fill(leader.history());
@@ -212,8 +213,10 @@ impl HistoryGuard {
     /// Excludes this store if the error of a call to `by` says that it runs in a second process.
     pub(super) fn heed_refusal(&self, by: MemberId, status: &Status) {
         if is_second_process_error(status) {
-            let evidence =
-                format!("member {by} reaches the other process at the member's peer URLs");
+            let evidence = format!(
+                "member {by} reports that another process with this member's ID responds at \
+                     this member's peer URLs"
+            );
             self.exclude(Exclusion::SecondProcess, &evidence);
         }
     }
@@ -337,7 +340,8 @@ impl HistoryGuard {
             Conflict::Suspected(_) => Status::failed_precondition(CALLER_LOST_DATA),
             Conflict::LostData(lost) => {
                 let error = format!(
-                    "member {lost} has lost data, or its file member/history was damaged. {}",
+                    "member {lost} has lost data, or the identity file in its data directory \
+                     (member/history) was damaged. {}",
                     lost.replacement_advice()
                 );
                 self.0.quiet.log(|hidden| tracing::error!(error, hidden, "a member has lost data"));
@@ -445,7 +449,8 @@ fn record_at_start(
 fn log_if_named(before: History, record: &HistoryRecord) {
     if let Some(id) = record.lineage.history.id().filter(|id| before.id() != Some(*id)) {
         let origin = record.origin.as_ref().map(ToString::to_string);
-        tracing::info!("history-id" = %id, origin, "recorded the cluster lineage of this member");
+        tracing::info!("history-id" = %id, origin, "recorded this member's lineage ID, which distinguishes its cluster from a restored \
+             or recreated cluster");
     }
 }
 

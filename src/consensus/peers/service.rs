@@ -184,7 +184,9 @@ impl PeerService {
         if last_index > 1 || applied > 1 || self.history.may_elect_an_empty_log() {
             return Ok(());
         }
-        Err(Status::unavailable("the candidate has an empty log, and the cluster has data"))
+        Err(Status::unavailable(
+            "vote refused: the candidate has an empty Raft log, but the cluster already has data",
+        ))
     }
 }
 

@@ -81,7 +81,7 @@ async fn campaign_if_lost(core: &Core, network: &Network, election: Duration) {
     let responses = others.iter().zip(join_all(calls).await);
     let responses = responses.filter_map(|(voter, response)| Some((*voter, response?))).collect();
     if is_successor(id, &own, &responses, members.membership()) {
-        tracing::info!("leader-id" = %MemberId(leader), "a quorum has lost the leader; starting an election");
+        tracing::info!("leader-id" = %MemberId(leader), "a majority of the voters has lost contact with the leader; starting an election");
         // openraft ignores the transfer request if the vote has changed meanwhile. On failure the
         // election timer takes over.
         let _ = core.handle_transfer_leader(TransferLeaderRequest::new(own.vote, id, None)).await;

@@ -94,7 +94,9 @@ impl Proposal {
                     .map_err(|error| damaged(error.to_string()))?;
                 Ok(Self { record, batch: Arc::new(batch) })
             }
-            other => Err(damaged(format!("expected a batch of requests, got kind {other:?}"))),
+            other => Err(damaged(format!(
+                "a Raft log entry should hold a batch of requests, but has the type {other:?}"
+            ))),
         }
     }
 

@@ -94,7 +94,7 @@ fn a_store_is_kept_if_its_own_history_accepts_it() {
 #[test]
 fn another_history_wins_only_as_a_majority_or_a_continuation() {
     for local in [machine(Some(OURS)), machine(None)] {
-        check(&local, &[standing(2, THEIRS)], "may have been bootstrapped again by accident");
+        check(&local, &[standing(2, THEIRS)], "from this machine, possibly by accident");
         check(&local, &[standing(2, THEIRS), standing(3, THEIRS)], "replace member 1");
         let forced = Standing { members: vec![listed(2)], removed: vec![1], ..standing(2, THEIRS) };
         check(&local, &[forced], "be added");
@@ -122,7 +122,11 @@ fn an_interrupted_repair_is_completed() {
     let mut cluster = Standing { members, removed: vec![1], ..standing(2, "7 2=b 3=c") };
     check(&machine(None), &[cluster.clone()], "join as member 4");
     cluster.promotions.push(4);
-    check(&machine(Some(OURS)), &[cluster.clone()], "set aside, and it will join as member 4");
+    check(
+        &machine(Some(OURS)),
+        &[cluster.clone()],
+        "set-aside directory, and the member will join as member 4",
+    );
     check(&machine(None), &[cluster], "only needs to start");
 }
 
@@ -133,7 +137,7 @@ fn what_would_endanger_the_quorum_or_data_is_refused() {
     check(&empty, &[Standing { has_quorum: false, ..cluster.clone() }], "--force-new-cluster");
     check(&empty, &[Standing { cluster: 5, ..cluster.clone() }], "belongs to cluster 5");
     check(&empty, &[cluster.clone(), standing(1, OURS)], "still responds");
-    check(&new_machine(), &[cluster, standing(3, THEIRS)], "different clusters or lineages");
+    check(&new_machine(), &[cluster, standing(3, THEIRS)], "belong to different clusters");
     check(&new_machine(), &[], "knows no other member");
     let mut alone = empty;
     alone.member_file.as_mut().unwrap().as_mut().unwrap().others = 0;

@@ -324,8 +324,9 @@ fn distrusted(
                 .to_owned()
         }
         AlertDescription::AccessDenied => format!(
-            "another member refuses this member's common name {:?}, or {names}: compare both with \
-             its --peer-cert-allowed-cn and --peer-cert-allowed-hostname",
+            "another member refuses this member's certificate (common name {:?}; {names}): \
+             compare these names with that member's --peer-cert-allowed-cn and \
+             --peer-cert-allowed-hostname",
             ours.common_name
         ),
         _ if !sni.is_empty() && !ours.has_dns_name(sni) => format!(
@@ -335,8 +336,8 @@ fn distrusted(
         _ if !sni.is_empty() => format!("the client does not trust this server: {advice}"),
         // Clients that connect to an IP address send no SNI (RFC 6066, section 3).
         _ => format!(
-            "the client does not trust this server: {advice}; or its endpoint is an address \
-             that the certificate lacks: {names}"
+            "the client does not trust this server: {advice}; or the client connects to an \
+             address that the certificate lacks: {names}"
         ),
     };
     format!("remote error: tls: bad certificate; {why} ({error})")

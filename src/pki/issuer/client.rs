@@ -47,7 +47,7 @@ pub enum IssuerError {
     Unreachable(String),
     #[error("the issuer refuses: {0}")]
     Refused(String),
-    #[error("the cluster encrypts its data, and this machine has no master key")]
+    #[error("the cluster encrypts its data, and this machine has no master key (--encryption-key)")]
     NeedsMasterKey,
     #[error("not yet: {0}")]
     Later(String),
@@ -356,7 +356,9 @@ fn check_key(certificate: &str, key: &Key) -> Result<(), IssuerError> {
     let info = CertificateInfo::from_pem("the new certificate", certificate)?;
     match info.first() {
         Some(info) if info.public_key == key.public() => Ok(()),
-        _ => Err(IssuerError::BadResponse("the certificate is for another key".to_owned())),
+        _ => Err(IssuerError::BadResponse(
+            "the issued certificate does not match this machine's private key".to_owned(),
+        )),
     }
 }
 

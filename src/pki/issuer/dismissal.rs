@@ -30,8 +30,9 @@ pub(super) fn plan(
             .evidence_of_ca_keys(holder)
             .map(|why| format!("{name:?} can still sign any certificate, because {why}")),
         None if holdings.has_lost_records() => Some(format!(
-            "no record has the name {name:?}, so check its spelling; the records of the former CAs \
-             were lost, so a machine with that name may still have the former CA keys"
+            "no certificate record has the name {name:?}, so check its spelling; the records of \
+             the former CAs were lost, so a machine with that name may still have the former CA \
+             keys"
         )),
         None if id.is_some() => Some(format!(
             "the certificates of {name:?} are not recorded by any issuer, so they cannot be \
@@ -51,7 +52,8 @@ pub(super) fn plan(
     }
     if pki.machine_name()?.is_some_and(|own| holder.is_called(&own)) {
         return Ok(Err(format!(
-            "this issuer runs on {name:?} itself; use the issuer of another machine"
+            "this certificate issuer runs on {name:?} itself, and cannot revoke its own machine's \
+             certificates; use the issuer of another machine"
         )));
     }
     let exposed_ca = if has_keys { pki.shared_ca_name()? } else { String::new() };
@@ -103,8 +105,8 @@ pub async fn dismiss(
         if holdings.has_lost_records() && !target.unrecorded.is_empty() {
             warnings.push(
                 "members and proxies before 0.18.0 still accept the certificates that the former \
-                 CAs have signed for that machine; upgrade those members and proxies, or replace \
-                 the CAs"
+                 CAs have signed for the removed machine; upgrade those members and proxies, or \
+                 replace the CAs"
                     .to_owned(),
             );
         }

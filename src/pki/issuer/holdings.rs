@@ -189,11 +189,14 @@ impl Holdings {
         let mut hosts =
             issuers.flat_map(|info| &info.hosts).filter(|host| !self.own_hosts.contains(host));
         if self.issued.iter().any(|info| info.is_of_issuer() && holder.holds(info)) {
-            Some("that machine has run an issuer")
+            Some(
+                "that machine has run an issuer (the service that signs certificates with the CA \
+                 keys)",
+            )
         } else if self.tokens.iter().any(|token| token.can_issue && holder.has_used(token)) {
             Some("that machine joined with a token that had --can-issue")
         } else if hosts.any(|host| peers().any(|peer| peer.hosts.contains(host))) {
-            Some("an issuer has run at that machine's address")
+            Some("a certificate issuer, which needs the CA keys, has run at that machine's address")
         } else {
             peers()
                 .find_map(CertificateInfo::member_mark)

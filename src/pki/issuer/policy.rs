@@ -95,7 +95,8 @@ pub(super) fn check_master_key(
     if keeps_store || policy.is_encrypted() != Some(true) {
         return Ok(());
     }
-    let text = "the cluster encrypts its data, and the machine has no master key";
+    let text = "the cluster encrypts its data, and the joining machine has no master key \
+         (--encryption-key)";
     Err(Status::with_details(Code::FailedPrecondition, text, NEEDS_MASTER_KEY.into()))
 }
 

@@ -134,8 +134,8 @@ impl Issuer for RollCall {
         checked.await.map_err(|_| no_issuer())?.map_err(Status::aborted)?;
         if !request.applicant.is_some_and(|it| it.member_id == 0 && it.registers) {
             return Err(Status::failed_precondition(
-                "the first machine is waiting to bootstrap a new cluster, but this machine has \
-                 been a member before",
+                "the machine that created the token is waiting to bootstrap a new cluster, which \
+                 this machine cannot join because it has been a member before",
             ));
         }
         self.last_calls.lock().insert(token.name.clone(), Instant::now());

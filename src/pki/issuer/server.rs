@@ -253,7 +253,8 @@ async fn promote_once(
                     "member-id" = id,
                     name = record.name,
                     ?state,
-                    "the member is no longer waiting for promotion"
+                    "stopped trying to promote a new member, because it is no longer a learner \
+                     that awaits promotion"
                 );
                 let signer = signer.clone();
                 let noted = spawn_blocking(move || signer.note(&record.id, member, state)).await;

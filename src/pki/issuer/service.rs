@@ -109,12 +109,12 @@ impl Service {
             Refusal::Broken(error) if error.is_out_of_service() => {
                 let others = texts(&OtherIssuers::read(&self.signer.layout).unwrap_or_default());
                 Status::unavailable(format!(
-                    "a contacted issuer's CA keys are no longer in use, so try the other issuers: \
-                     {others:?}"
+                    "the certificate issuer that was contacted has CA keys that are no longer in \
+                     use, so try the other issuers: {others:?}"
                 ))
             }
             Refusal::Broken(error) => {
-                tracing::error!(%error, "the issuer cannot use its directory");
+                tracing::error!(%error, "the certificate issuer failed to read or write its CA files or records");
                 // Keep the error's text from the client, since it may contain local file paths.
                 return Status::unavailable("the issuer cannot sign now; its log says why");
             }
@@ -159,7 +159,7 @@ impl Service {
         }
         // A prepared machine calls as soon as the issuer runs, and must learn the cluster's settings.
         if token.address.is_some() && members.iter().all(|member| member.name.is_empty()) {
-            return Err(Status::aborted("the first member is not serving clients yet"));
+            return Err(Status::aborted("the cluster's first member is not serving clients yet"));
         }
         let policy = if is_member {
             self.cluster.policy_for(&token.name, &members).await.unwrap_or_default()
@@ -303,8 +303,8 @@ impl Service {
         // This code makes the caller try its next issuer.
         if own.as_ref() == Some(&name) {
             return Err(Status::unavailable(format!(
-                "a contacted issuer runs on {name:?} itself, \
-                 and cannot revoke its own machine's certificates"
+                "the certificate issuer that was contacted runs on {name:?} itself, and cannot \
+                 revoke its own machine's certificates"
             )));
         }
         let members = self.cluster.members_without(None).await;

@@ -330,7 +330,10 @@ fn authenticate(
         );
     }
     if pki.is_left_behind(&info)? {
-        return expired("the new CAs do not renew this certificate; join with a new token");
+        return expired(
+            "this certificate cannot be renewed, because it was not carried over when the CAs \
+             were replaced; join with a new token",
+        );
     }
     if leaf.hosts.iter().any(|host| is_issuer_name(host)) {
         return denied("an issuer's certificate can be renewed only by that issuer");

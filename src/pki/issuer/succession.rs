@@ -135,7 +135,8 @@ pub(super) fn watch(layout: Layout, cluster: Cluster, supervisor: &Supervisor) {
                 Ok(true) => checked = present,
                 Ok(false) => {}
                 Err(error) => errors.log_text(&error.to_string(), |_| {
-                    tracing::error!(%error, "cannot retire the machines that were replaced");
+                    tracing::error!(%error, "cannot revoke the certificates of machines that were replaced in the \
+                         cluster");
                 }),
             }
             // With many records, the check must leave the lock to those who renew.

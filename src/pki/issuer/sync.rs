@@ -195,7 +195,7 @@ impl CsrSigner {
             .map_err(|error| Refusal::Request(error.to_string()))?;
         if pki.purpose(&info)?.is_none() {
             let hint = "the calling issuer has different CA keys; if the CAs were replaced, that \
-                 issuer needs a token with --can-issue";
+                 issuer's machine must join again with a token created with --can-issue";
             return Err(Refusal::Expired(hint.to_owned()));
         }
         let is_issuer = info.dns_names.iter().any(|name| name == ISSUER_NAME)

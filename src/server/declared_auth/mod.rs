@@ -104,7 +104,9 @@ async fn apply(
     unreadable: Unreadable,
     backend: &Backend,
 ) -> Result<(), String> {
-    let mut failure = "users and roles are being changed by somebody else".to_owned();
+    let mut failure =
+        "another client keeps changing users and roles while the auth ConfigMap is being applied"
+            .to_owned();
     for _ in 0..MAX_ROUNDS {
         backend.linear.read_index().await.map_err(|error| error.to_string())?;
         let auth = backend.reader.auth();

@@ -34,7 +34,7 @@ impl ContentHash {
     pub(super) fn load(engine: &Engine, applied: u64) -> Result<Self, StateError> {
         let Some(bytes) = engine.get(Space::Meta, KEY)? else { return Ok(Self::after(applied)) };
         let (covered, stored) = Self::decode(&bytes)
-            .ok_or_else(|| damaged("the record of the content hash", &bytes))?;
+            .ok_or_else(|| damaged("the stored hash of this member's data", &bytes))?;
         Ok(if covered == applied { stored } else { Self::after(applied) })
     }
 

@@ -115,7 +115,7 @@ impl ContinuityCheck {
     fn follow(&mut self, revision: i64) -> Result<(), StateError> {
         if revision > self.end {
             return Err(StateError::Incomplete(format!(
-                "there is a record of revision {revision}, but the newest applied entry produced \
+                "the store contains revision {revision}, but the newest applied entry produced \
                  revision {}",
                 self.end
             )));

@@ -140,7 +140,7 @@ impl V2Trim {
 pub(crate) fn freed(view: &View) -> Result<u64, StateError> {
     let Some(bytes) = view.get(Space::Meta, FREED)? else { return Ok(0) };
     let number = <[u8; 8]>::try_from(&*bytes).map(u64::from_be_bytes);
-    number.map_err(|_| damaged("the amount of space freed by compactions", &bytes))
+    number.map_err(|_| damaged("the stored count of bytes freed by compactions", &bytes))
 }
 
 pub(crate) fn store_freed(freed: u64, batch: &mut Batch) {
@@ -199,6 +199,6 @@ pub(crate) fn store_received(log_id: &[u8], batch: &mut Batch) {
 pub(crate) fn damaged(what: &str, bytes: &[u8]) -> StateError {
     StateError::Damaged {
         what: what.into(),
-        why: format!("{} bytes are not a valid encoding", bytes.len()),
+        why: format!("the stored value ({} bytes) cannot be decoded", bytes.len()),
     }
 }

@@ -176,7 +176,8 @@ impl Chunk {
 }
 
 fn totals(body: &[u8]) -> Result<Totals, ChunkError> {
-    let wrong = ChunkError::Malformed("the totals in the chunk have the wrong length");
+    let wrong =
+        ChunkError::Malformed("the summary in the snapshot's final chunk has the wrong length");
     let (chunks, rest) = body.split_first_chunk::<8>().ok_or(wrong)?;
     let (pairs, rest) = rest.split_first_chunk::<8>().ok_or(wrong)?;
     let sum: [u8; 8] = rest.try_into().map_err(|_| wrong)?;

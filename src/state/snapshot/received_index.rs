@@ -50,7 +50,7 @@ impl ReceivedIndex {
         let end = Progress::load(&view)?.unwrap_or_default().revision;
         if newest > end {
             return Err(StateError::Incomplete(format!(
-                "there is a record of revision {newest}, but the newest applied entry produced \
+                "the snapshot contains revision {newest}, but the newest applied entry produced \
                  revision {end}"
             )));
         }

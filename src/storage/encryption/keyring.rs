@@ -164,7 +164,8 @@ fn wrap(master: &dyn MasterKey, data_key: &[u8]) -> Result<WrappedKey, KeyError>
     let why = if length > MAX_WRAPPED_BYTES {
         format!("the wrapped key is {length} bytes long, but the limit is {MAX_WRAPPED_BYTES}")
     } else if master.unwrap_key(&wrapped)?.is_none_or(|bytes| **bytes != *data_key) {
-        "the key service does not unwrap the key that it has just wrapped".to_owned()
+        "the key service encrypted the data key, but did not decrypt it back to the same key"
+            .to_owned()
     } else {
         return Ok(wrapped);
     };

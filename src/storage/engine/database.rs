@@ -92,8 +92,8 @@ pub(super) fn check_cut(cut: &Cut, newest: Option<u64>) -> Result<(), StorageErr
         (Some(cut_from), Some(newest)) if newest >= cut_from => Err(StorageError::Damaged {
             path: cut.path.clone(),
             why: format!(
-                "batch {cut_from} at byte {} is incomplete, although batch {newest} was safely on \
-                 disk",
+                "write batch {cut_from} at byte {} is incomplete, although batches up to {newest} \
+                 had been synced to disk",
                 cut.offset
             ),
         }),

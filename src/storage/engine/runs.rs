@@ -281,7 +281,8 @@ impl Engine {
             self.scan(Space::Meta, Bound::Included(UNDO), end).collect::<Result<_, _>>()?;
         for (undo, last) in undos {
             tracing::info!(
-                "undoing a large batch that was written in part; it is replayed from the log"
+                "rolling back a large, partly written batch in the state database; the batch will \
+                 be replayed from the Raft log"
             );
             let first = undo.slice(UNDO.len()..);
             let mut from = first.clone();

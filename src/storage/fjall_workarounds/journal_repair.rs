@@ -20,7 +20,8 @@ const STEP: usize = 1 << 20;
 /// Tries to create the marker file that says fjall's journal writes may not have reached the disk.
 pub(crate) fn mark_unsynced(dir: &Path) {
     if let Err(error) = File::create(dir.join(UNSYNCED)) {
-        tracing::warn!(dir = %dir.display(), %error, "cannot record that a write has failed");
+        tracing::warn!(dir = %dir.display(), %error, "cannot create the marker file that tells the next startup that a database write may \
+             not have reached the disk");
     }
 }
 

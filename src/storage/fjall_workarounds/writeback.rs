@@ -52,7 +52,8 @@ impl Writeback {
     /// Starts watching `folders`; `None` if inotify is unavailable.
     pub(crate) fn of(folders: &[PathBuf]) -> Option<Self> {
         let begun = Self::start(folders);
-        begun.inspect_err(|error| debug!(%error, "cannot throttle file writeback and removal")).ok()
+        begun.inspect_err(|error| debug!(%error, "cannot watch the database directories, so file flushes and deletions will not be \
+             spread out over time")).ok()
     }
 
     fn start(folders: &[PathBuf]) -> io::Result<Self> {

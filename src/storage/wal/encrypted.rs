@@ -58,7 +58,11 @@ pub(crate) fn change_key(
     to: Option<&Cipher>,
 ) -> Result<(), WalError> {
     let Some(opened) = recover::recover(&RealDisk, dir, &WalOptions::default())? else {
-        return Err(recover::missing(dir, 1, "this member has been started before"));
+        return Err(recover::missing(
+            dir,
+            1,
+            "this member has been started before, so a WAL must exist",
+        ));
     };
     check_keys(&opened, &[from, to])?;
     let key = to.map(Cipher::id);

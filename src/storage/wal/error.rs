@@ -23,8 +23,9 @@ pub enum WalError {
     #[error("WAL directory {} holds {}, which this etcd did not write: choose another directory", dir.display(), found.display())]
     Foreign { dir: PathBuf, found: PathBuf },
     #[error(
-        "log segment {} is not encrypted with the key that member/format names: take both from \
-         the same copy of the member", segment.display()
+        "log segment {} is not encrypted with the key that is recorded in the data directory (in \
+         the file member/format): restore the WAL and the data directory from the same backup of \
+         this member", segment.display()
     )]
     OtherKey { segment: PathBuf },
     #[error("log: cannot {what} {}: {source}", path.display())]

@@ -223,7 +223,10 @@ impl Wal {
     /// appended before it is durable.
     pub fn save_vote(&self, vote: Bytes, done: impl FnOnce(io::Result<()>) + Send + 'static) {
         if vote.len() > MAX_MARK {
-            return done(invalid(format!("the vote of {} bytes is too long", vote.len())));
+            return done(invalid(format!(
+                "the Raft vote record ({} bytes) is too long to be written to the WAL",
+                vote.len()
+            )));
         }
         self.submit(Call::Vote(vote), Box::new(done), |_, _, _| Ok(()));
     }
@@ -252,7 +255,10 @@ impl Wal {
     /// durable. Disk space is freed later.
     pub fn purge_to(&self, pos: LogPos, done: impl FnOnce(io::Result<()>) + Send + 'static) {
         if pos.id.len() > MAX_ID {
-            return done(invalid(format!("the log id of {} bytes is too long", pos.id.len())));
+            return done(invalid(format!(
+                "the Raft log ID ({} bytes) is too long to be written to the WAL",
+                pos.id.len()
+            )));
         }
         self.submit(Call::Purge(pos), Box::new(done), |log, _, call| {
             if let Call::Purge(pos) = call {

@@ -44,7 +44,7 @@ pub(crate) struct Opened {
 /// Creates the first segment in an empty directory.
 pub(crate) fn begin(disk: &dyn Disk, dir: &Path, options: &WalOptions) -> Result<Opened, WalError> {
     if options.must_exist {
-        return Err(missing(dir, 1, "this member has been started before"));
+        return Err(missing(dir, 1, "this member has been started before, so a WAL must exist"));
     }
     let marks = Marks::default();
     let size = options.segment_bytes;

@@ -275,7 +275,7 @@ fn a_pem_bundle_holds_certificate_issuer_and_key() {
     std::fs::write(certs.path("clients/app.pem"), "my notes").unwrap();
     certs.run(&["renew", "app", "--force"]).good();
     let refused = certs.run(&["issue", "client", "app", "--bundle=pem"]);
-    assert!(refused.stderr.contains("not a bundle of this certificate"), "{}", refused.stderr);
+    assert!(refused.stderr.contains("not a bundle (combined PEM file)"), "{}", refused.stderr);
     assert_eq!((refused.code, &*certs.read("clients/app.pem")), (Some(1), "my notes"));
     certs.run(&["issue", "client", "app", "--bundle=pem", "--force"]).good();
     assert!(certs.read("clients/app.pem").starts_with(&certs.read("clients/app.crt")));

@@ -168,7 +168,7 @@ fn assert_advice_after_refused_join(token: &str) {
     let member = new.member.as_mut().unwrap();
     assert_eq!(member.wait_end().code(), Some(1));
     let log = member.output().join("\n");
-    assert!(log.contains("join is unfinished") && log.contains("etcd join TOKEN"), "{log}");
+    assert!(log.contains("not finished joining") && log.contains("etcd join TOKEN"), "{log}");
     let mut doctor = new.certs.home.command("etcdctl doctor -w json");
     doctor.arg(format!("--endpoints=https://{}", new.at.0)).args(new.certs.client_flags("admin"));
     doctor.env("SYSTEMD_UNIT_PATH", new.certs.path(""));

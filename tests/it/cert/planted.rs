@@ -203,7 +203,10 @@ fn recovery_trusts_a_planted_ca_only_if_the_operator_names_it() {
         fs::remove_file(machine.certs.path("issuer.json")).unwrap();
         let text = lost.read(name) + &fs::read_to_string(&added).unwrap();
         fs::write(machine.certs.path(name), text).unwrap();
-        assert_refused(&machine.etcd(&recover), "pass your own copy with --trust");
+        assert_refused(
+            &machine.etcd(&recover),
+            "pass your own copy of its certificate with --trust",
+        );
         assert!(!has_file(&machine, "ca"));
         machine.etcd(&format!("{recover} --trust={}", added.display())).good();
     }

@@ -300,7 +300,7 @@ fn after_all_machines_are_lost_clients_keep_their_certificates_and_their_revocat
     new.start();
     new.exits_with("lacks that cluster's data");
     assert_refused(&new.etcd("recover --yes"), "lacks that cluster's data");
-    assert_refused(&new.etcd(&format!("recover {empty} --yes")), "no key had been written");
+    assert_refused(&new.etcd(&format!("recover {empty} --yes")), "the backup is empty");
     assert_says(
         &new.etcd(&format!("recover {backup} --yes")).good(),
         &["1; authentication is off"],

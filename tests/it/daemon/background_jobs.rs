@@ -93,7 +93,7 @@ async fn a_compaction_pauses_after_each_batch_and_writes_do_not_wait_for_it() {
         .process
         .wait_line("an end in order", |line| line.contains("closed etcd server").then_some(()));
     let output = server.process.output().join("\n");
-    assert!(!output.contains("did not stop within"), "{output}");
+    assert!(!output.contains("did not stop in time"), "{output}");
     let ended = within("the end of the request", compacting.join_next()).await.unwrap();
     ended.unwrap().unwrap_err();
     // The compaction resumes after a restart.

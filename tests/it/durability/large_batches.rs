@@ -85,7 +85,7 @@ async fn survive_power_cuts(batch: usize) {
         for (number, kv) in kvs.iter().enumerate() {
             assert!(kv.value == format!("{number:0VALUE_BYTES$}").as_bytes(), "value {number}");
         }
-        undone += usize::from(process.has_logged("undoing a large batch"));
+        undone += usize::from(process.has_logged("rolling back a large"));
         if undone == 2 {
             return;
         }

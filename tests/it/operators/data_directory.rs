@@ -215,7 +215,7 @@ fn a_stale_header_of_an_earlier_release_can_be_corrected_after_a_start() {
     host.make_earlier("data", "data/member/wal");
     host.make_earlier("restored", "restored/member/wal");
     host.shell("rm -r data/member; mv restored/member data");
-    let warning = "member/ was moved here without its header";
+    let warning = "was moved here without its format file";
     host.daemon(&[]).wait_line(warning, |line| line.contains(warning).then_some(()));
     host.shell("cp restored/format data");
     assert_eq!(host.serves(&[]), "old");
@@ -301,7 +301,7 @@ fn the_log_may_lie_anywhere_in_the_data_directory() {
         }
     }
     for reserved in ["lock", "format", "member/state/2/log"] {
-        Host::new().refuses(&[&format!("--wal-dir=data/{reserved}")], "choose another name");
+        Host::new().refuses(&[&format!("--wal-dir=data/{reserved}")], "for its own files");
     }
 }
 

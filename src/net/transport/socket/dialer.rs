@@ -43,7 +43,10 @@ pub enum DialError {
     Handshake { address: String, source: io::Error },
     #[error("dial {address}: no HTTP/2 server: {source}")]
     NotHttp2 { address: String, source: io::Error },
-    #[error("dial {address}: the URL names no host, so TLS cannot verify it")]
+    #[error(
+        "dial {address}: the URL has no host name, so the server's TLS certificate cannot be \
+         verified"
+    )]
     Name { address: String },
     #[error("dial {address}: the URL requires TLS, but TLS is not configured")]
     NoTls { address: String },

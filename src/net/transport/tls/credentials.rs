@@ -215,7 +215,10 @@ impl Credentials {
         for list in unwritten {
             if crl::keep(&self.inner.tls, &list).is_ok() {
                 self.inner.state.lock().unwritten.retain(|other| *other != list);
-                tracing::info!("wrote a revocation list that was enforced but not on disk");
+                tracing::info!(
+                    "saved a certificate revocation list to disk after an earlier write had \
+                     failed"
+                );
             }
         }
     }

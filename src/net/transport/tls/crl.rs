@@ -71,7 +71,10 @@ pub enum ListRefused {
     #[error("the revocation list is no newer than the installed list")]
     Older,
     /// No file is configured to store received CRLs for the port (client or peer) in question.
-    #[error("this member has no file in which to store received revocation lists for that port")]
+    #[error(
+        "this member cannot store the received revocation list, because no CRL file is configured \
+         for the port (client or peer) to which the list applies"
+    )]
     NotKept,
 }
 
@@ -381,7 +384,8 @@ pub(crate) fn keep(tls: &Tls, list: &RevocationList) -> io::Result<()> {
 fn share(tls: &Tls, list: &RevocationList) -> io::Result<()> {
     let path = shared_list::file_for(tls, list).ok_or_else(|| {
         io::Error::other(
-            "the configured CRL file is not a writable file in the directory of the CA",
+            "the configured CRL file is not writable, or is not in the same directory as the CA \
+             file",
         )
     })?;
     let merged = shared_list::merge_lists(&path, &encode(CRL, &list.der));

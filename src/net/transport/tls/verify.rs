@@ -196,7 +196,10 @@ impl ClientCertVerifier for ClientVerifier {
         }
         let verified = verified?;
         if is_server {
-            refuse("the certificate was issued for a server");
+            refuse(
+                "the certificate was issued for a server, and cannot be used as a client \
+                 certificate",
+            );
             return Err(Error::InvalidCertificate(CertificateError::InvalidPurpose));
         }
         let presented: Vec<_> = std::iter::once(leaf).chain(intermediates).collect();

@@ -32,7 +32,10 @@ impl Pki {
             Some(existing) if *existing == text => return Ok(Step::new(&path, Action::Kept, WHAT)),
             Some(existing) if force || self.is_older(existing, &certificate)? => Action::Replaced,
             Some(_) => {
-                let detail = "is not a bundle of this certificate; --force replaces it".to_owned();
+                let detail =
+                    "is not a bundle (combined PEM file) of this certificate and its key; use \
+                     --force to overwrite the file"
+                        .to_owned();
                 return Err(CertError::Exists { path, detail });
             }
         };

@@ -97,7 +97,10 @@ impl Pki {
         let made = self.ensure(&certificate, &key, what, force, steps, |key| {
             let root = root.ok_or_else(|| CertError::NoCa {
                 path: self.cas.root_key(),
-                detail: "put the root key back at that path while this command runs".to_owned(),
+                detail:
+                    "temporarily copy the root CA's private key back to that path, and repeat the \
+                     command"
+                        .to_owned(),
             })?;
             root.subordinate(&issuing_name(side, &key.mark()), validity, key)
         })?;

@@ -105,7 +105,8 @@ impl Pki {
                 return Err(CertError::Exists {
                     path: files.certificate.clone(),
                     detail: format!(
-                        "its key {} is missing; --force replaces both",
+                        "the certificate's key {} is missing; --force creates a new certificate \
+                         and key",
                         files.key.display()
                     ),
                 });
@@ -206,9 +207,9 @@ impl Pki {
             ))
         })?;
         if self.is_left_behind(info)? {
-            let detail = "the new CAs renew only the certificates that `etcd cert rotate-ca \
-                          status` lists; get another certificate with `etcd cert issue --force`, \
-                          or with a token";
+            let detail = "after a CA rotation, you can renew only the certificates that `etcd cert \
+                 rotate-ca status` lists; get another certificate with `etcd cert issue --force`, \
+                 or with a token";
             return Err(to_error(detail.to_owned()));
         }
         // The server can write here, and must not get a key for a certificate that it has only seen.

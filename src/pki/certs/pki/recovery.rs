@@ -92,8 +92,9 @@ fn check_vouched_for(
 ) -> Result<(), CertError> {
     let Some(ca) = cas.iter().find(|ca| !is_own(ca) && !more.contains(ca)) else { return Ok(()) };
     let detail = format!(
-        "the root key that you passed has not signed the CA {:?} for this file; remove that CA \
-         from the file, or, if you trust the CA, pass your own copy with --trust",
+        "this file contains the CA {:?}, which the given root key has not signed for this \
+         purpose; remove that CA from the file, or, if you trust the CA, pass your own copy of \
+         its certificate with --trust",
         ca.subject
     );
     Err(CertError::Content { what: path.display().to_string(), detail })
@@ -247,13 +248,17 @@ impl Pki {
             exposed.map(|name| format!("the former member {name:?} has the CA keys")).collect();
         for hierarchy in self.hierarchies()? {
             let lost = hierarchy.issuing(Side::Client)?.into_iter().skip(1);
-            gaps.extend(
-                lost.map(|ca| format!("the certificate records of {:?} were lost", ca.common_name)),
-            );
+            gaps.extend(lost.map(|ca| {
+                format!(
+                    "the records of which certificates the CA {:?} has signed were lost",
+                    ca.common_name
+                )
+            }));
         }
         if self.trusted()?.phase == Phase::Reissuing {
             gaps.push(
-                "certificates that other issuers sign with the old CAs are no longer recorded here"
+                "a CA rotation is in progress, so this machine no longer learns of certificates \
+                 that other machines sign with the old CAs"
                     .to_owned(),
             );
         }

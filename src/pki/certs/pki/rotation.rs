@@ -354,10 +354,11 @@ impl Pki {
 fn key_in(path: &Path) -> Result<Key, CertError> {
     Key::read(path)?.ok_or_else(|| CertError::NoCa {
         path: path.to_owned(),
-        detail: "put the key back at that path temporarily, and repeat the command; the new CA is \
-            signed with that key too, so that clients that know only the old root are not locked \
-            out"
-        .to_owned(),
+        detail:
+            "put the key back at that path temporarily, and repeat the command; the old CA key \
+             must also sign the new CA, so that clients that trust only the old root can still \
+             connect"
+                .to_owned(),
     })
 }
 

@@ -53,7 +53,9 @@ fn records_ahead_of_the_progress_are_refused() {
     };
     let error = store().changed(rewind).unwrap_err().to_string();
     assert!(
-        error.contains("a record of revision 10, but the newest applied entry produced revision 9"),
+        error.contains(
+            "the store contains revision 10, but the newest applied entry produced revision 9"
+        ),
         "{error}"
     );
 }

@@ -257,7 +257,7 @@ fn only_compacted_revisions_may_be_missing_and_none_may_be_ahead() {
         (3, false, ""),
         (4, false, "the records of revision 4 are missing"),
         (6, false, "the records of revision 6 are missing"),
-        (7, true, "there is a record of revision 7"),
+        (7, true, "contains revision 7"),
     ] {
         let mut store = Store::new();
         for key in ["a", "b", "c", "d", "e"] {

@@ -93,7 +93,7 @@ async fn a_killed_leader_is_replaced_by_an_early_election() {
     let leader = cluster.leader().await;
     cluster.kill(leader);
     let next = cluster.leader_of(&others(&cluster, leader)).await;
-    let is_early = |line: &String| line.contains("a quorum has lost the leader");
+    let is_early = |line: &String| line.contains("voters has lost contact with the leader");
     comes_true("its reason", async || cluster.members[next].output().into_iter().find(is_early))
         .await;
 }

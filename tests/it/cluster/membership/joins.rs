@@ -14,6 +14,7 @@ use crate::support::session;
 fn has_no_verdict(cluster: &Cluster, member: usize) {
     has_not_logged(cluster, member, "has lost data");
     has_not_logged(cluster, member, "different cluster lineage");
+    has_not_logged(cluster, member, "bootstrapped or restored separately");
 }
 
 /// Waits until each running member has applied the changes of members, since a new one may fetch

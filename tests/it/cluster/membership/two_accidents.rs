@@ -125,6 +125,6 @@ async fn a_member_whose_cluster_has_forgotten_it_has_another_history_and_keeps_i
     cluster.restart(0).await;
 
     cluster.launch_with(added, &["--auto-rejoin"]);
-    logs(&cluster, added, "have a different cluster lineage than this machine");
+    logs(&cluster, added, "restored separately from this machine");
     assert!(!cluster.members[added].data().join("set-aside").exists());
 }
