@@ -46,8 +46,9 @@ pub(super) fn protected(path: &Path) -> Result<Resolved, CertError> {
     {
         return Ok(resolved);
     }
-    let detail = "another user can change this path, which defines a command that root runs; \
-                  check the contents, change the owner to root, and run chmod go-w on it";
+    let detail = "another user can change this path, and so could make root run any command when \
+        a certificate is renewed; check the contents, change the owner to root, and run chmod \
+        go-w on the path";
     Err(CertError::Content { what: path.display().to_string(), detail: detail.to_owned() })
 }
 

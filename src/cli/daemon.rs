@@ -92,7 +92,10 @@ static COMMANDS: &[&Command] = &[
         ..command("grpc-proxy start", "Starts the gRPC proxy")
     },
     &command("help", "Lists the commands, or shows the help of a command"),
-    &Command { hidden: true, ..command("label-pods", "Labels the pods of an earlier Helm chart") },
+    &Command {
+        hidden: true,
+        ..command("label-pods", "Adds the cluster label to pods of an old Helm chart")
+    },
     &Command {
         flags: preflight::FLAGS,
         takes_server_flags: true,

@@ -10,7 +10,7 @@ use etcd_base::args::{Flag, Values};
 pub const DRY_RUN: Flag<bool> = Flag::new("dry-run", "Only show what would happen.");
 pub const YES: Flag<bool> = Flag::new(
     "yes",
-    "Never prompt. The command fails if it would cause a loss that no flag has accepted.",
+    "Never prompt. Fail if the command risks a loss that --accept-loss does not list.",
 );
 pub const ACCEPT_LOSS: Flag<Vec<String>> =
     Flag::new("accept-loss", "Continue even if the command causes these kinds of loss.")

@@ -267,7 +267,9 @@ impl Advice {
             Self::MakeBackup => "save a snapshot with etcdctl".to_owned(),
             Self::EnableBackups => "run `etcdctl snapshot backup` every day".to_owned(),
             Self::EncryptBackups => "encrypt the backups with --encrypt-to".to_owned(),
-            Self::EncryptArchive => "give `etcdctl archive run` a key with --encrypt-to".to_owned(),
+            Self::EncryptArchive => "give `etcdctl archive run` an age public key with \
+                --encrypt-to"
+                .to_owned(),
             Self::StartArchive => "keep `etcdctl archive run` running".to_owned(),
             Self::ReadBackupLog => "read the backup job's log".to_owned(),
             Self::Client { task, flags } => format!("run `{}`", task.command(flags)),

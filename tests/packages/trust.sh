@@ -135,8 +135,8 @@ story_successors() {
   for number in 1 2; do join_new_host "$number" 3; done
   for number in 1 2; do has_ended "disk$number/admin" 1 2 3; done
   for number in 1 2; do
-    check "retiring the lost db$number spares its successor" fails_with successor on 3 etcd leave "db$number"
-    check "also on the other new host" fails_with successor on $((3 - number)) etcd leave "db$number"
+    check "retiring the lost db$number spares its successor" fails_with "newer member" on 3 etcd leave "db$number"
+    check "also on the other new host" fails_with "newer member" on $((3 - number)) etcd leave "db$number"
   done
   is_whole_again
   for number in 1 2 3; do run_on "$number" 'etcd cert renew --force; etcdctl user list'; done
@@ -325,7 +325,7 @@ form_with_successor() {
 retire_earlier_predecessor() {
   upgrade_after form_with_successor
   eventually "doctor names the predecessor" fails_with 'etcd leave db1' on 3 etcdctl doctor
-  check "that command spares the successor" on 3 sh -c 'etcd leave db1 2>&1 | grep successor'
+  check "that command spares the successor" on 3 sh -c 'etcd leave db1 2>&1 | grep "newer member"'
   has_ended disk1/admin 1 2
   run_on 1 'etcd cert renew --force; etcdctl user list'
   ends_well 1 2 3

@@ -34,14 +34,15 @@ pub(crate) const TTL: Flag<String> =
     Flag::new("ttl", "Validity, such as 12h, 1d12h, 2w or 10y.").placeholder("90d");
 pub(crate) const KEY_TYPE: Flag<String> = Flag::new(
     "key-type",
-    "Type of new keys, kept on renewal. Default: the type of the old key, or else ecdsa.\n    \
-     curl on CentOS 7 needs rsa.",
+    "Algorithm of new private keys. Default: the type of the old key, or else ecdsa.\n    curl \
+     on CentOS 7 needs rsa.",
 )
 .placeholder("ecdsa|rsa");
 pub(crate) const CACERT: Flag<String> =
     Flag::new("cacert", "Trusted CA bundle; ca.crt in --pki-dir if not given.").placeholder("FILE");
 pub(crate) const TIMEOUT: Flag<String> =
-    Flag::new("timeout", "Timeout for connecting, and again for the handshake.").placeholder("5s");
+    Flag::new("timeout", "Timeout for the TCP connection. The TLS handshake has the same timeout.")
+        .placeholder("5s");
 pub(crate) const ADDRESS: Flag<String> =
     Flag::new("address", "The address or host name at which other machines reach this machine.")
         .placeholder("HOST");

@@ -187,7 +187,8 @@ fn verify(
         };
         if !holds {
             return Err(CommandError::Failed(format!(
-                "nothing was changed, because {} would still be {:?} ({}); edit it by hand",
+                "nothing was changed, because {} would still be {:?} ({}); change the setting \
+                 there by hand",
                 found.name, found.value, found.origin
             )));
         }

@@ -188,8 +188,8 @@ impl Registration {
             .args(issuers.iter().map(|url| format!("--issuer={url}")));
         run(command.stdout(Stdio::null())).map_err(|why| {
             format!(
-                "the renewal in {} has failed ({why}); if the application no longer exists, \
-                 delete this file",
+                "the certificate renewal in {} has failed ({why}); if the application no longer \
+                 exists, delete this file",
                 self.application.pki_dir.display()
             )
         })

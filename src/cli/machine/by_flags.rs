@@ -30,9 +30,9 @@ pub(super) fn member(given: Installation, context: &Context) -> Result<Installat
         }
         if is_same_store || !(has_data || is_set("data-dir")) {
             return Err(CommandError::Usage(format!(
-                "the server's flags replace all settings of etcd.service, but select the \
-                 service's data directory {data_dir}. To act on etcd.service, leave the flags \
-                 out; for another member, pass that member's --data-dir"
+                "you passed server flags, so the settings of etcd.service are ignored, but the \
+                 flags select the service's data directory {data_dir}. To act on etcd.service, \
+                 leave the flags out; for another member, pass that member's --data-dir"
             )));
         }
     }

@@ -98,9 +98,10 @@ impl<'a> Enrolment<'a> {
                 if token.prepared.is_some() =>
             {
                 return Err(CommandError::Failed(format!(
-                    "the first machine has not admitted this machine in time ({reason}). For a \
-                     new cluster, repeat the command on all machines together, with the issuer's \
-                     port open. If the cluster has existed before, {}",
+                    "the first machine listed in `etcd prepare` has not admitted this machine in \
+                     time ({reason}). For a new cluster, repeat the command on all machines \
+                     together, with the issuer's port open. If the cluster has existed before, \
+                     {}",
                     how_to_rejoin(&token.name, layout)
                 )));
             }

@@ -288,7 +288,8 @@ pub(super) fn member_of_others(layout: &Layout) -> Option<String> {
     let is_needed = file.members.len() > 1 && layout.pair(Purpose::Peer, "").key.exists();
     is_needed.then(|| {
         format!(
-            "the member {} and its backups need the current CA. Give the client another --pki-dir.",
+            "the member {} and its backups need the current CA. Choose another --pki-dir for the \
+             client's certificate.",
             file.name
         )
     })

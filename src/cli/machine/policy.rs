@@ -94,8 +94,9 @@ impl Adoption {
         };
         if !is_file {
             self.warnings.push(format!(
-                "the cluster's audit log goes to {kind}, which is missing or already in use \
-                 here, so this machine uses {file}"
+                "the other members write their audit log to {kind}, but on this machine that \
+                 destination is unavailable or already in use, so this member writes its audit \
+                 log to {file}"
             ));
         }
         self.settings.push((name, file));

@@ -112,7 +112,7 @@ pub(super) fn check(
         _ if stop.load(Ordering::Relaxed) => return report.refused("the check was interrupted"),
         Ok(Some(inspection)) => {
             if inspection.is_rehearsed {
-                report.fact("Trial", "a copy of the data was converted");
+                report.fact("Trial", "a copy of the data was converted successfully");
             } else {
                 lacks_room(temporary, inspection.needed_bytes, report);
             }
@@ -122,8 +122,8 @@ pub(super) fn check(
         Err(error) => {
             report.refused(error);
             return report.unchecked(
-                "the remaining data, disk space and conversion time: fix the problem, and \
-                     run this command again",
+                "the remaining data, disk space and conversion time were not checked: fix the \
+                 reported problem, and run this command again",
             );
         }
     }
@@ -134,7 +134,7 @@ pub(super) fn check(
     cost(&findings, report);
     differences(loaded, &findings, report);
     if findings.members != Some(1) {
-        report.unchecked("the other members: run this command on each machine");
+        report.unchecked("the other members were not checked: run this command on each machine");
         report.unchecked(
             "whether all members hold the same keys and users; after the migration, a member \
              that differs stops until you run `etcd rejoin`",
@@ -146,8 +146,8 @@ pub(super) fn check(
 
 fn lacks_room(temporary: &Path, bytes: u64, report: &mut Report) {
     report.unchecked(format!(
-        "the conversion of the database, which needs {} in {}: set TMPDIR to a directory with \
-         enough free space",
+        "the conversion of the database was not tested, because the test needs {} in {}: set \
+         TMPDIR to a directory with enough free space",
         byte_size(bytes),
         temporary.display()
     ));
@@ -202,11 +202,17 @@ fn differences(loaded: &Loaded, findings: &Findings, report: &mut Report) {
         ] {
             report.differs(format!("{condition} authentication is enabled, {rule}"));
         }
-        report.unchecked("whether clients rely on the looser permissions of older releases");
+        report.unchecked(
+            "whether clients rely on the looser permissions of older releases of \
+            the Go etcd",
+        );
     }
     old_clients(loaded, findings.v2, report);
     if findings.is_frozen {
-        report.differs("the cluster is frozen, and refuses writes until `etcdctl alarm disarm`");
+        report.differs(
+            "the cluster is frozen (read-only), and refuses writes until you run \
+            `etcdctl alarm disarm`",
+        );
     }
     report.differs(
         "there will be no member/snap/db: a script that copies it fails, and a sidecar that needs \

@@ -128,7 +128,7 @@ fn check(source: &Source, current: &Launch) -> Result<Report, String> {
             data::check(&loaded, &access, &temporary, &runtime, &mut report);
         }
         None => report.unchecked(
-            "certificates and data, which can be checked only after the settings are fixed",
+            "certificates and data cannot be checked until you fix the errors in the settings",
         ),
     }
     Ok(report)

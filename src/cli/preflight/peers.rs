@@ -120,7 +120,8 @@ async fn connect(
             }
             Ok(_) => {}
             Err(failure) if failure.is_refusal && !has_tls => report.unchecked(format!(
-                "the connection to {name}: {}; pass the server's peer TLS flags",
+                "the connection to {name} could not be tested: {}; pass the server's peer TLS \
+                 flags",
                 failure.reason
             )),
             Err(failure) if failure.is_refusal => report.refused(format!(

@@ -122,7 +122,10 @@ pub(super) async fn read_status(
     let read = read_cluster(&access.options(config), findings, report).await;
     if let Err(reason) = &read {
         report.fact("Member", "runs");
-        report.unchecked(format!("the member's release and alarms: {reason}; {HOW_TO_REACH}"));
+        report.unchecked(format!(
+            "the member's release and alarms could not be read: {reason}; \
+            {HOW_TO_REACH}"
+        ));
     }
     read.ok()
 }
@@ -166,8 +169,8 @@ pub(super) fn rehearse(
         }
     }
     report.unchecked(format!(
-        "the conversion of the database, which changes too fast to be copied: stop the member and \
-         run this again, or {HOW_TO_REACH}"
+        "the conversion of the database was not tested, because the database changes too fast to \
+         be copied: stop the member and run this again, or {HOW_TO_REACH}"
     ));
     Ok(None)
 }
@@ -245,7 +248,12 @@ fn check_v2(config: &Config, findings: &mut Findings, report: &mut Report) {
     let member = &config.member;
     let content = match V2Content::read(&member.data_dir, member.wal_dir.as_deref()) {
         Ok(content) => content,
-        Err(error) => return report.unchecked(format!("keys and users of API version 2: {error}")),
+        Err(error) => {
+            return report.unchecked(format!(
+                "keys and users of API version 2 could not \
+            be read: {error}"
+            ));
+        }
     };
     match conversion::check_v2(&content) {
         Ok(summary) => findings.v2 = summary,

@@ -145,8 +145,8 @@ fn a_machine_that_has_run_without_keys_joins_by_force_without_a_question() {
     let before = files();
     let urls = format!("--client-url=https://{} --peer-url=https://{}", second.at.0, second.at.1);
     let refusal = second.etcd(&format!("join {token} {urls} --force --timeout=1s"));
-    assert_refused(&refusal, "this machine keeps its store");
-    assert!(!refusal.stderr.contains("former store"), "{}", refusal.stderr);
+    assert_refused(&refusal, "this machine keeps its data");
+    assert!(!refusal.stderr.contains("previous etcd data"), "{}", refusal.stderr);
     assert_eq!(files(), before);
     assert_advice_after_refused_join(&first.token("m4", &[]));
     let listed = first.as_admin("member list").good().stdout;
@@ -157,7 +157,7 @@ fn a_machine_that_has_run_without_keys_joins_by_force_without_a_question() {
     });
 
     let joined = second.enter("join --force", &token).good();
-    assert!(joined.stderr.contains("former store is kept in"), "{}", joined.stderr);
+    assert!(joined.stderr.contains("previous etcd data is kept in"), "{}", joined.stderr);
 }
 
 fn assert_advice_after_refused_join(token: &str) {

@@ -136,7 +136,7 @@ fn a_lost_issuer_is_removed_and_revoked_and_needs_new_cas() {
     successor.enter("cert join", &second.token("m3", &[])).good();
     successor.start();
     successor.wait_for_voters(3);
-    assert_refused(&first.with_quorum("cert leave m3"), "its successor runs");
+    assert_refused(&first.with_quorum("cert leave m3"), "a newer member with the same name runs");
     successor.ensure_put("k", "4");
     first.with_quorum("cert leave m3 --force");
     first.wait_for_voters(2);

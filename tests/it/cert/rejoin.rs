@@ -159,7 +159,7 @@ fn a_node_with_data_gets_a_name_and_an_address_and_a_started_one_joins_it_by_for
         assert!(!refusal.stderr.contains("--force"), "{}", refusal.stderr);
     }
     let joined = second.enter("cert join --force --accept-loss=data", &token).good();
-    assert!(joined.stderr.contains("former store is kept in"), "{}", joined.stderr);
+    assert!(joined.stderr.contains("previous etcd data is kept in"), "{}", joined.stderr);
     second.start();
     second.wait_for_voters(2);
     second.wait_for_value("k", "m1");

@@ -125,7 +125,10 @@ fn clients_outlive_a_rotation_and_the_loss_of_all_machines() {
 
     let kept = app.contents();
     let mut new = Machine::new("m1");
-    assert_refused(&new.etcd(&recovery(&new, &backup, &old_key)), "this root CA was replaced");
+    assert_refused(
+        &new.etcd(&recovery(&new, &backup, &old_key)),
+        "the root CA of --root-key was replaced",
+    );
     new.etcd(&recovery(&new, &midway, &old_key)).good();
     serve(&mut new);
     works_and_renews(&new, &app);

@@ -135,9 +135,8 @@ fn write_request(
     let key = match Key::read(key_path)? {
         Some(key) if !key.satisfies(key_type) => {
             return Err(CommandError::Failed(format!(
-                "{} has a different type than --key-type, and may be in use: move the \
-                 key away, or choose \
-                 another directory with --out",
+                "the existing key {} has a different type than --key-type requests, and may be \
+                 in use: move the key away, or choose another directory with --out",
                 key_path.display()
             )));
         }
@@ -192,9 +191,8 @@ pub(crate) fn sign(args: &Args, context: &Context) -> Result<Report, CommandErro
         && let Some(host) = request.hosts.iter().find(|host| is_reserved(host))
     {
         return Err(CommandError::Failed(format!(
-            "{} requests {host:?}, but names in etcd.invalid are reserved for members \
-             and issuers; list \
-             the certificate's names with --san",
+            "{} requests {host:?}, but names in etcd.invalid are reserved for members and \
+             issuers; specify other host names for the certificate with --san",
             csr.display()
         )));
     }
@@ -247,7 +245,7 @@ fn sign_request(
         }
         Some(_) => {
             let path = out.display();
-            let why = "already exists and does not match this request";
+            let why = "already exists and does not match this certificate signing request";
             return Err(CommandError::Failed(format!("{path} {why}; --force replaces it")));
         }
     };

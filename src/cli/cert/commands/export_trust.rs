@@ -37,8 +37,8 @@ pub(crate) fn run(args: &Args, _context: &Context) -> Result<Report, CommandErro
     let mut report = Report::default();
     if read(&layout.root()).ok().flatten().as_ref() != Some(&pem) {
         report.warn(format!(
-            "the exported certificate is {}, and the server's copy {} differs; if the CAs were \
-             replaced on another machine, run the command there",
+            "the root certificate was exported from {}, but the server's copy {} differs; if the \
+             CAs were replaced on another machine, run the command there",
             root.display(),
             layout.root().display()
         ));

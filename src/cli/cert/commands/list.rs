@@ -22,7 +22,7 @@ list may be incomplete.",
     example: "cert list
 cert list db2 --output json",
     run: Some(|_, parsed, env| perform(run, parsed, env)),
-    ..command("cert list", "[NAME] [flags]", "Lists all valid certificates and their holders")
+    ..command("cert list", "[NAME] [flags]", "Lists all valid certificates and their owners")
 };
 
 fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {

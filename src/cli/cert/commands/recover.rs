@@ -77,8 +77,8 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         let dir = layout.ca_dir();
         return Err(CommandError::Failed(format!(
             "{} holds CA keys; if they are outdated or belong to another CA, move the directory \
-             away and repeat the command. On a new machine, --force sets the keys aside with their \
-             certificates",
+             away and repeat the command. On a new machine, --force moves the existing CA keys \
+             and certificates away for you",
             dir.display()
         )));
     }
@@ -199,8 +199,9 @@ fn warn_of_gaps(layout: &Layout, lists: &[RevocationList], report: &mut Report) 
         );
     } else if !lists.iter().any(|list| cas.iter().any(|ca| list.is_signed_by(ca))) {
         report.warn(
-            "--trust has no client.crl of the former CA, so clients that were revoked are accepted again \
-             until their certificates expire; revoke them by their names",
+            "the files given with --trust include no client.crl of the former CA, so clients \
+             that were revoked are accepted again until their certificates expire; revoke each \
+             of those clients again with `etcd cert revoke NAME`",
         );
     }
 }
@@ -219,7 +220,7 @@ fn set_own_cas_aside(layout: &Layout, context: &Context) -> Result<Option<Step>,
     if let Err(StorageError::Locked { .. }) = StoppedMember::open(&config.member.data_dir, None) {
         let stop = Advice::Stop.command(&machine.installation).map(|it| format!(" ({it})"));
         return Err(CommandError::Failed(format!(
-            "this machine's member runs with the CAs that --force sets aside; if no client \
+            "this machine's member runs with the CAs that --force would replace; if no client \
              depends on those CAs, stop the member{}, and repeat the command",
             stop.unwrap_or_default()
         )));

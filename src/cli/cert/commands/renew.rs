@@ -93,8 +93,8 @@ fn renew(layout: &Layout, args: &Args, context: &Context) -> Result<Report, Comm
         if life.is_some() || !more.is_empty() {
             return Err(CommandError::Usage(format!(
                 "the issuer renews a certificate with its current names and validity; --san and \
-                 --ttl work only on a machine with the CA keys; a member gets a new address with \
-                 `{}`",
+                 --ttl work only on a machine with the CA keys; to change a member's address, \
+                 run `{}`",
                 CertTask::Rejoin { force: false }.command(layout.dir())
             )));
         }
@@ -102,7 +102,9 @@ fn renew(layout: &Layout, args: &Args, context: &Context) -> Result<Report, Comm
     }
     if args.is_given(&ISSUER.spec) {
         return Err(CommandError::Usage(
-            "--issuer is for a machine that has joined and has no CA keys".to_owned(),
+            "--issuer is for a machine that has joined with a token and has no CA keys; leave \
+             --issuer out here"
+                .to_owned(),
         ));
     }
     let mut pki = pki?;
@@ -144,8 +146,8 @@ fn locally(
     let names = pki.server_names()?;
     if let Some(host) = more.iter().find(|host| names.wanted().drops(host)) {
         return Err(CommandError::Failed(format!(
-            "{host} was removed from the shared server names, so members omit it from their \
-             certificates; add it again with `{}`",
+            "{host} was removed from the host names shared by all server certificates, so \
+             members omit it from their certificates; add it again with `{}`",
             CertTask::AddSharedName.command(pki.layout().dir())
         )));
     }

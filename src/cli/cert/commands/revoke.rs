@@ -44,8 +44,9 @@ cert revoke 59165c9df9e88ebbfc37f119df1acf27",
     ..command("cert revoke", "SERIAL|NAME|FILE [flags]", "Revokes certificates")
 };
 
-pub(crate) const PROXY_ADVICE: &str = "copy client.crl to each proxy that neither shares a \
-                                       member's CRL file nor has an issuer.json next to its own";
+pub(crate) const PROXY_ADVICE: &str = "copy client.crl to each proxy (`etcd grpc-proxy`), unless \
+    the proxy reads a member's CRL file directly, or downloads updates because its CRL \
+    directory contains an issuer.json";
 
 pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let [which] = args.rest.as_slice() else {
@@ -72,19 +73,25 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
     let has_lost_cas = !open()?.lost_cas(Side::Client)?.is_empty();
     if has_lost_cas && !target.names.is_empty() {
         report.warn(
-            "members and proxies before 0.18.0 still accept certificates with this name whose \
-             records were lost; upgrade those members and proxies, or revoke each certificate by \
-             its file",
+            "members and proxies before 0.18.0 still accept certificates with this name that \
+             were issued before the CAs were recovered; upgrade those members and proxies, or \
+             revoke each certificate by its file",
         );
     }
     if done.certificates.is_empty() && done.tokens == 0 {
-        let lost = if has_lost_cas { ", and for the clients of the former CAs" } else { "" };
+        let lost = if has_lost_cas {
+            ", and for client certificates issued before the CAs were \
+            recovered"
+        } else {
+            ""
+        };
         let unreached: String =
             issuers.warnings().iter().map(|warning| format!("\n{warning}")).collect();
         return Err(CommandError::Failed(format!(
             "no certificate with the name or serial number {which:?} was signed here; `{}` lists \
-             all certificates, and you can also pass a file. The name is recorded as revoked, \
-             for certificates that other issuers have signed until now{lost}{unreached}",
+             all certificates, and you can also pass a file. The name is recorded as revoked \
+             anyway; the revocation holds for certificates that other issuers have already \
+             signed{lost}{unreached}",
             CertTask::List.command(layout.dir())
         )));
     }
@@ -152,8 +159,8 @@ pub(crate) fn show_left(left: &[CertificateInfo], dir: &Path, report: &mut Repor
 
 pub(crate) fn not_revoked(info: &CertificateInfo, dir: &Path) -> String {
     format!(
-        "the holder's {} {:?} is not revoked; if nobody needs it, run on a machine that has the \
-         CA keys: {}",
+        "the same machine's {} {:?} is not revoked; if nobody needs that certificate, run on a \
+         machine that has the CA keys: {}",
         Purpose::stated_in(info).describe(),
         info.name(),
         CertTask::Revoke { serial: &hex(&info.serial) }.elsewhere(dir)
@@ -234,8 +241,8 @@ fn show_unrecorded(
     if let Some(info) = revoked.iter().find(has_unknown) {
         report.code = 1;
         report.warn(format!(
-            "the records of {:?} were lost, so other renewals of this certificate may be valid; \
-             to revoke all certificates with this name: {}",
+            "the records of what the CA {:?} has signed were lost, so other renewals of this \
+             certificate may be valid; to revoke all certificates with this name: {}",
             info.issuer_name,
             CertTask::Revoke { serial: info.name() }.command(pki.layout().dir())
         ));

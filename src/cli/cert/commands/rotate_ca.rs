@@ -135,8 +135,8 @@ impl Rotation {
             self.wait("trust the new CAs", |view| view.missing(false))?;
             for (url, error) in context::sync_issuers(&self.layout)?.unreached {
                 report.warn(format!(
-                    "the issuer at {url} is unreachable ({error}); holders of certificates that \
-                     it signed recently need a new token"
+                    "the issuer at {url} is unreachable ({error}); machines that recently got a \
+                     certificate from that issuer must join again with a new token"
                 ));
             }
             let status = self.command(RotationStep::Status);
@@ -265,7 +265,10 @@ impl Rotation {
             Phase::Settled => "no CA is being replaced",
             Phase::Trusting => "old and new CAs are trusted, the old CAs sign certificates",
             Phase::Reissuing => "old and new CAs are trusted, the new CAs sign certificates",
-            Phase::Finishing => "the new CAs are being installed instead of the old ones",
+            Phase::Finishing => {
+                "the CA rotation is finishing: the new CAs are replacing the old \
+                CAs"
+            }
         };
         report.say(format!("{summary} (generation {generation})"));
         report.set("phase", phase.as_str().into());

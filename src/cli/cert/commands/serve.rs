@@ -201,7 +201,8 @@ async fn serve(options: IssuerOptions, audit: &Audit, layout: &Layout) -> Result
     notifier.stopping("stopping");
     let overrun = supervisor.shutdown(SHUTDOWN_TIMEOUT).await;
     if !overrun.is_empty() {
-        tracing::warn!(tasks = ?overrun, "tasks did not stop within their deadline");
+        tracing::warn!(tasks = ?overrun, "background tasks of the certificate issuer did not \
+            stop in time during shutdown");
     }
     match fatal {
         Some(fatal) => Err(failed(format!("the issuer cannot continue: {fatal}"))),

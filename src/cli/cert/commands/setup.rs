@@ -40,7 +40,8 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     report.set("changed", false.into());
     if Layout::of(&dir).separated().is_none() {
         report.say(format!(
-            "{}-issuer does not exist, so the CA keys stay with the server's user",
+            "the directory {}-issuer does not exist, so the CA keys are not moved there, and \
+             remain readable by the user that runs etcd",
             dir.display()
         ));
         return Ok(report);

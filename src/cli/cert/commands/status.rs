@@ -195,7 +195,12 @@ fn dates(info: &CertificateInfo, context: &Context) -> (String, i32) {
     if now > info.not_after {
         ("expired".to_owned(), EXPIRED)
     } else if now < info.not_before {
-        ("not valid yet: compare the clocks".to_owned(), WARN)
+        (
+            "not valid yet: compare the clocks of this machine and the machine that issued the \
+            certificate"
+                .to_owned(),
+            WARN,
+        )
     } else if now >= renew_at {
         ("renew".to_owned(), WARN)
     } else {
@@ -360,7 +365,10 @@ fn missing_usage(stem: &str, leaf: &CertificateInfo) -> Option<String> {
     } else {
         return None;
     };
-    Some(format!("lacks the key usage {missing}: put the right certificate here"))
+    Some(format!(
+        "lacks the key usage {missing}: replace the file with a certificate that has \
+        this usage"
+    ))
 }
 
 /// A problem of a leaf certificate other than its dates: revocation, or its key file.

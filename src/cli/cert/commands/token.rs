@@ -28,12 +28,13 @@ flags! { FLAGS;
     ISSUER: Vec<String> = "issuer",
         "URLs of the issuer. Default: port 2382 of the member's address or this machine's name.", placeholder("URL,…");
     SAN: Vec<String> = "san",
-        "New host names and addresses, besides NAME, that the member's certificates may have.",
+        "Extra host names and addresses, besides NAME, that the member's certificates may have.",
         placeholder("NAME,…");
     CAN_ISSUE: bool = "can-issue",
         "The member also gets the keys of the issuing CAs, so that it renews certificates and admits\n    \
              machines when this machine is lost.";
-    STANDBY: bool = "standby", "The member receives all data and never votes, as a copy in a second site.";
+    STANDBY: bool = "standby", "Join as a standby: a learner that is never promoted, for \
+        disaster recovery.";
 }
 
 pub(crate) static COMMAND: Command = Command {

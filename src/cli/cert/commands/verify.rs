@@ -166,23 +166,34 @@ fn trust(
             let trusted: Vec<&str> = trusted.iter().map(|one| one.subject.as_str()).collect();
             let last = info.last().unwrap_or(leaf);
             let detail = format!(
-                "{links}; the last certificate's issuer is {:?} and {} holds {}",
+                "{links}; the last certificate's issuer is {:?} but the trusted CA file {} holds \
+                 only {}",
                 last.issuer,
                 ca.display(),
                 trusted.join(", ")
             );
-            let fix = "pass the root CA of that issuer with --cacert; if you already do, the \
-                server does not send its issuer's certificate: append it to --cert-file";
+            let fix = "pass the root CA of the server's certificate with --cacert; if you \
+                already do, the server does not send its intermediate CA certificate: append \
+                that certificate to the server's --cert-file";
             checks.fail("chain", detail, fix);
         }
         // A certificate's key usage and dates have checks of their own, apart from the chain's.
         Err(ChainError::Purpose) => {
-            checks.skip("chain", format!("{links}; not valid for this purpose, see below"));
+            checks.skip(
+                "chain",
+                format!(
+                    "{links}; the certificate chain is not valid for this \
+                purpose; see the checks below"
+                ),
+            );
         }
         Err(ChainError::Dates) => {
             checks.skip(
                 "chain",
-                format!("{links}; their validity periods do not overlap, see below"),
+                format!(
+                    "{links}; these certificates' validity periods do not overlap; see the \
+                    checks below"
+                ),
             );
         }
         Err(ChainError::Other(why)) => {
@@ -228,7 +239,8 @@ fn serving(leaf: &CertificateInfo, name: &str, layout: &Layout, checks: &mut Che
         checks.fail(
             "purpose",
             "not valid for servers: the extended key usage lacks serverAuth",
-            "give the server a server certificate (`etcd cert issue`, or its own CA)",
+            "give the server a server certificate from `etcd cert issue server`, or from your \
+             own CA",
         );
     }
     let hosts = if leaf.hosts.is_empty() { "nothing".to_owned() } else { leaf.hosts.join(", ") };

@@ -180,8 +180,8 @@ impl Departure<'_> {
         let on = &self.machine.installation;
         match self.voters.as_ref().and_then(|voters| voters.loss_by_removing(id, on)) {
             Some(_) => format!(
-                "The cluster itself refuses a removal that would cost its quorum, even if that loss \
-                 is accepted. {state}"
+                "The cluster itself refuses a removal that would cost its quorum, even if you \
+                 pass --accept-loss=quorum. {state}"
             ),
             None => state,
         }

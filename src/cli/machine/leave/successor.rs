@@ -57,7 +57,7 @@ impl Departure<'_> {
             Ok(_) | Err(IssuerError::Refused(_)) => Ok(()),
             Err(error) => Err(CommandError::Failed(format!(
                 "nothing was changed, because it is not known whether another machine used the \
-                 name {:?} before: {error}. If you mean this machine, add --force",
+                 name {:?} before: {error}. To remove the member on this machine, add --force",
                 self.name
             ))),
         }
@@ -77,8 +77,9 @@ impl Departure<'_> {
     pub(super) fn spared(&self, location: &str, done: &DismissResponse) -> CommandError {
         let dir = self.machine.layout.dir();
         let mut lines = vec![format!(
-            "no member was removed, because {:?} may refer to a machine that was replaced, and \
-             its successor runs {location}; to remove the successor, add --force",
+            "no member was removed, because {:?} may refer to a machine that was replaced, and a \
+             newer member with the same name runs {location}; to remove the newer member, add \
+             --force",
             self.name
         )];
         for info in done.certificates.iter().flat_map(|der| CertificateInfo::parse(der)) {
@@ -86,16 +87,19 @@ impl Departure<'_> {
             lines.push(format!("revoked   {serial}  {:?} of the earlier machine", info.name()));
         }
         if done.has_retired_predecessors {
-            lines.push("The earlier machine's own certificates are revoked.".to_owned());
+            lines.push(
+                "The certificates of the machine that previously used this member name \
+                are revoked."
+                    .to_owned(),
+            );
         }
         let left = done.left.iter().flat_map(|der| CertificateInfo::parse(der));
         lines.extend(left.map(|info| revoke::not_revoked(&info, dir)));
         lines.extend(done.warnings.iter().cloned());
         if !done.exposure.is_empty() {
             lines.push(format!(
-                "If the earlier machine had the CA keys, and its disk may be accessible \
-                 to someone else, \
-                 replace the CAs. Begin on a machine that has the CA keys: {}",
+                "If the replaced machine had the CA keys, and its disk may be accessible to \
+                 someone else, replace the CAs. Begin on a machine that has the CA keys: {}",
                 CertTask::RotateCas(RotationStep::Status).elsewhere(dir)
             ));
         }

@@ -210,7 +210,11 @@ fn delete(paths: impl Iterator<Item = PathBuf>, report: &mut Report) -> Result<(
     for path in paths {
         if path.is_symlink() {
             report.code = 1;
-            report.warn(format!("{} is a link; delete it and its target", path.display()));
+            report.warn(format!(
+                "{} is a link and was not deleted; delete the link and its \
+                target by hand",
+                path.display()
+            ));
             continue;
         }
         let remove = if path.is_dir() { remove_tree } else { remove_file };

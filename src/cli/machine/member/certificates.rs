@@ -102,9 +102,9 @@ impl Member<'_> {
         }
         if !self.machine.is_set_up() || !layout.root().exists() {
             return Err(needs_token(format!(
-                "this machine has no member files in {}. If the member has its settings \
-                 elsewhere, pass its --config-file or its flags. Otherwise the machine needs \
-                 certificates",
+                "this machine has no member configuration, or no root certificate in {}. If the \
+                 member has its settings elsewhere, pass its --config-file or its flags. \
+                 Otherwise the machine needs certificates",
                 layout.dir().display()
             )));
         }

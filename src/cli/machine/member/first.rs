@@ -63,7 +63,8 @@ impl Member<'_> {
         }
         self.write_settings()?;
         self.lines.push(
-            "No prepared machine has data, so this machine is bootstrapping the cluster."
+            "None of the machines listed in `etcd prepare` has data, so this machine is \
+             bootstrapping the cluster."
                 .to_owned(),
         );
         if self.args.on(&NOW) {

@@ -301,7 +301,10 @@ impl<'a> Member<'a> {
                 "this machine is the member {name:?}, and the token is for {:?}; use the token \
                  on that machine, or create a token for this member. {}",
                 token.name,
-                harm.unwrap_or("--force joins as a new member, and sets this member's store aside")
+                harm.unwrap_or(
+                    "--force joins as a new member, and moves this member's current \
+                    data to the set-aside directory"
+                )
             ))),
             Root::Missing | Root::Same | Root::MaybeRotated => Ok(()),
         }
@@ -341,7 +344,7 @@ impl<'a> Member<'a> {
             if self.machine.is_set_up() { startup::set_aside(&self.present)? } else { None };
         if let Some(path) = aside {
             // The command may still fail, and would not print its report.
-            eprintln!("this machine's former store is kept in {}", path.display());
+            eprintln!("this machine's previous etcd data is kept in {}", path.display());
         }
         // With these settings a start during the join cannot bootstrap an empty cluster.
         self.write_settings()?;
@@ -416,7 +419,7 @@ impl<'a> Member<'a> {
         if !(machine.is_managed() && systemctl::is_started()) {
             let start = machine.how_to_start();
             let then = if is_standby {
-                "the member remains a non-voting standby"
+                "the member remains a non-voting standby (a learner that is never promoted)"
             } else if settings.get(INITIAL_STATE) == Some("new")
                 && self.token.as_ref().is_some_and(|it| it.prepared.is_some())
             {

@@ -117,7 +117,7 @@ impl Member<'_> {
         }
         let mut plan = Plan::default();
         let why_unknown = "no member has reported its encryption setting: start or upgrade the \
-                           members, or use a token of an upgraded issuer";
+            members, or create the join token on an upgraded machine";
         master_key::require(policy, why_unknown, &self.machine, &mut plan);
         let decision = plan.decide(&self.args.consent()?);
         if decision.is_err() && before == Before::Repairing && !self.machine.file.exists() {

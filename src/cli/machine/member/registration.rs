@@ -40,7 +40,7 @@ impl Member<'_> {
         }
         self.register(token).inspect_err(|_| {
             eprintln!(
-                "this machine keeps its store and its certificates; the join can be repeated with \
+                "this machine keeps its data and its certificates; the join can be repeated with \
                  the same token"
             );
         })

@@ -83,8 +83,8 @@ impl Member<'_> {
         let has_prompted = plan.harms.iter().any(|(harm, _)| !accepted.contains(harm));
         if has_prompted && self.diagnose(wanted)? != *repair {
             return Err(CommandError::Failed(
-                "the cluster has changed since you were prompted, so the store and the member \
-                 list were not changed; repeat the command"
+                "the cluster has changed since you were prompted, so this member's data and the \
+                 member list were not changed; repeat the command"
                     .to_owned(),
             ));
         }
@@ -271,8 +271,8 @@ fn how_to_go_on(learner: &ListedMember, config: &Config) -> String {
 pub(super) fn check_stopped(config: &Config) -> Result<(), CommandError> {
     match StoppedMember::open(&config.member.data_dir, None) {
         Err(StorageError::Locked { path }) => Err(CommandError::Failed(format!(
-            "the store must be set aside, but another process has locked {}; stop the member, \
-             and repeat the command",
+            "the repair must move this member's old data away, but another process has locked \
+             {}; stop the member, and repeat the command",
             path.display()
         ))),
         _ => Ok(()),

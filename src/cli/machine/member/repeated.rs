@@ -68,7 +68,10 @@ impl Member<'_> {
             let own = self.present.encryption.key.as_ref().map(ToString::to_string);
             let path = context::absolute(given)?.display().to_string();
             if !own.is_some_and(|own| own == given || own == path) {
-                return lacking("this member does not have the master key of --encryption-key");
+                return lacking(
+                    "this member is not configured with the master key given by \
+                    --encryption-key",
+                );
             }
         }
         if let Some(key) = self.machine.changed(&self.settings)?.first() {

@@ -33,9 +33,9 @@ pub(super) fn loss(config: &Config, on: &Installation) -> Result<Option<String>,
         Err(why) => format!("may have keys ({why})"),
     };
     Ok(Some(format!(
-        "{} is the only member of its cluster, and its store in {} {state}. To keep serving \
-         these keys, let the other machines join this machine. To save a copy, stop the member, \
-         and {}.",
+        "{} is the only member of its cluster, and its data in {} {state}. To keep serving these \
+         keys, let the other machines join this machine. To save a copy, stop the member, and \
+         {}.",
         member.name,
         member.data_dir.display(),
         Advice::SaveStore { file: "former.db".to_owned() }.instruction(on)
@@ -82,5 +82,7 @@ fn stored_revision(config: &Config, member: &StoppedMember) -> Result<i64, Strin
 
 #[cfg(not(feature = "tools"))]
 fn stored_revision(_: &Config, _: &StoppedMember) -> Result<i64, String> {
-    Err("this build can check for keys only while the member is running".to_owned())
+    Err("this etcd binary was built without the offline tools, so it cannot check whether a \
+        stopped member holds data; start the member first"
+        .to_owned())
 }

@@ -41,13 +41,14 @@ pub(super) fn losses(
         }
         if !objection.can_be_forced() {
             return Err(CommandError::Failed(format!(
-                "{objection}: {} here, or recover again on that member",
+                "{objection}: {} here, or repeat `etcd recover` on that member",
                 Advice::Rejoin.instruction(&recovery.machine.as_written())
             )));
         }
         if is_new_machine && matches!(objection, Objection::Refuses(_)) {
-            let remedy = "This new machine has no certificate to query that server. If the server is a \
-                 member of this cluster, run the recovery on that server";
+            let remedy = "This new machine has no certificate with which to ask the running \
+                server for its cluster ID. If that server is a member of this cluster, run the \
+                recovery on that server";
             plan.harm(Harm::Data, format!("{objection}. {remedy}"));
             continue;
         }

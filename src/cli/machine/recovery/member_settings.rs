@@ -76,7 +76,7 @@ pub(super) fn take_master_key(
     } else if given != encryption.key {
         args.warn_of(
             &[*ENCRYPTION_KEY, *KEY_FILE],
-            "unless the member's key is a systemd credential",
+            "unless the member gets its encryption key as a systemd credential",
         );
     }
     if let Some(KeySource::Credential(name)) = &encryption.key {

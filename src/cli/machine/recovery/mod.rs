@@ -38,7 +38,7 @@ flags! { FLAGS + [ADDRESS, TRUST, ISSUER, CONFIG_FILE, DRY_RUN, YES, ACCEPT_LOSS
         placeholder("TIME");
     TO_REVISION: String = "to-revision", "Revision to restore from the archive.", placeholder("N");
     TIMELINE: String = "timeline",
-        "Archive timeline to restore from, as shown by `etcdctl archive list`.",
+        "Which cluster history to restore, if `etcdctl archive list` shows several timelines.",
         placeholder("NAME");
     IDENTITY: Vec<String> = "identity", "Files with the age private keys of an encrypted backup.", placeholder("FILE,…");
     ENCRYPTION_KEY: String = "encryption-key",
@@ -46,9 +46,9 @@ flags! { FLAGS + [ADDRESS, TRUST, ISSUER, CONFIG_FILE, DRY_RUN, YES, ACCEPT_LOSS
          credential.", placeholder("FILE");
     KEY_FILE: String = "master-key-file", "An older name for --encryption-key.", placeholder("FILE");
     BUMP: String = "bump-revision",
-        "Number to add to the highest known revision.", placeholder("1000000000");
+        "How far to raise the revision above the highest revision known before the recovery.", placeholder("1000000000");
     FORCE: bool = "force",
-        "Accept all reported losses. The recovery must still be confirmed, at the prompt or by \
+        "Accept every loss that the plan lists. You must still confirm, at the prompt or by \
          --yes.";
     TIMEOUT: String = "timeout",
         "How long to wait for the member to serve clients.", placeholder("5m");
@@ -134,8 +134,8 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     if plan.is_done && facts.backup.is_some() && facts.is_written_since_recovery() {
         report.code = 1;
         report.warn(
-            "an interrupted run had already recovered from this source, and the writes since \
-            then were kept; to discard those writes, repeat the command",
+            "an interrupted run of `etcd recover` had already recovered from this source, and \
+             the writes since then were kept; to discard those writes, repeat the command",
         );
     }
     Ok(report)

@@ -10,10 +10,10 @@ use crate::cert::report::Report;
 use etcd_base::types::clock::unix_time;
 use etcd_lifecycle::{ListedMember, Position, RecoveryFacts, RecoveryPlan, Standing};
 
-const STANDBY_WARNING: &str = "\
-This machine is a standby. Production stops if you continue: every member of the primary site \
-shuts down as soon as it contacts the recovered standby. Never rehearse on a standby; see \
-operate/standby.md in the manual.";
+const STANDBY_WARNING: &str = "This machine is a standby (a non-voting copy for disaster \
+    recovery). Production stops if you continue: every member of the primary site shuts down as \
+    soon as it contacts the recovered standby. Never rehearse on a standby; see \
+    operate/standby.md in the manual.";
 
 pub(super) fn show(
     recovery: &Recovery,
@@ -31,7 +31,7 @@ pub(super) fn show(
     if plan.is_done {
         let at = reach(facts.own_position());
         lines.push(format!(
-            "{name} is already the only member of its cluster, {at}, and keeps its store."
+            "{name} is already the only member of its cluster, {at}, and keeps its data."
         ));
     } else {
         lines.push(format!("Source:   {source}, {}", reach(position)));
@@ -94,7 +94,11 @@ pub(super) fn changes(
     changes.extend(recovery.trust.plan(&recovery.machine).changes);
     changes.extend(losses(recovery, facts, plan).iter().map(|loss| format!("give up {loss}")));
     if recovery.config.cluster.standby {
-        changes.push("stop the primary site as soon as it reaches this standby".to_owned());
+        changes.push(
+            "stop the primary site (each member there shuts down as soon as it contacts \
+            this recovered member)"
+                .to_owned(),
+        );
     }
     changes
 }
@@ -130,8 +134,8 @@ fn age(date: Option<Date>) -> String {
         }
         Some(Date::Written(time)) => {
             format!(
-                "{} or more; based on the file's modification time, {}, which copying may have \
-                 changed",
+                "{} or more; estimated from the file's modification time, {}, which may be too \
+                 recent if the file was copied",
                 since(time),
                 timestamp(time)
             )
@@ -153,7 +157,7 @@ fn losses(recovery: &Recovery, facts: &RecoveryFacts, plan: &RecoveryPlan) -> Ve
              reachable"
                 .to_owned()
         }
-        None => "any later writes; no reachable member reports any".to_owned(),
+        None => "any later writes; no reachable member reports a newer revision".to_owned(),
     }];
     losses.push(
         "the earlier revisions of all keys; watchers get a compaction error and resynchronize"
@@ -161,11 +165,12 @@ fn losses(recovery: &Recovery, facts: &RecoveryFacts, plan: &RecoveryPlan) -> Ve
     );
     if let Some(error) = &recovery.read_error {
         losses.push(format!(
-            "this machine's store, which is unreadable and will be set aside: {error}"
+            "this machine's current data, which is unreadable and will be moved to the set-aside \
+             directory: {error}"
         ));
     } else if facts.backup.is_some() && facts.start.contents.data().is_some() {
         losses.push(format!(
-            "this machine's store, {}; it is set aside",
+            "this machine's current data, {}; the files will be moved to the set-aside directory",
             reach(facts.own_position())
         ));
     }

@@ -294,7 +294,10 @@ impl Recovery {
         let (kept, plan) = replaced?;
         if let Some(kept) = kept.map(|path| path.display().to_string()) {
             // The start may still fail, and the report would not be printed.
-            eprintln!("The former store is in {kept}; delete it when you no longer need it.");
+            eprintln!(
+                "The data from before the recovery is in {kept}; delete it when you no \
+                longer need it."
+            );
             report.set("kept", kept.into());
         }
         Ok(plan)

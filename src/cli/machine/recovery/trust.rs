@@ -24,11 +24,11 @@ use etcd_pki::certs::{
     certificates_in,
 };
 
-const UNRELATED_KEY: &str = "\
---root-key has signed none of the backup's CAs, so nothing was changed. Use the root.key of this \
-cluster. If the CAs were replaced after the backup, use a later backup, or add --trust with the \
-certificate file of a client that has renewed since. If another cluster has written to an archive \
-since, add --timeline";
+const UNRELATED_KEY: &str = "--root-key has signed none of the backup's CAs, so nothing was \
+    changed. Use the root.key of this cluster. If the CAs were replaced after the backup, use a \
+    later backup, or add --trust with the certificate file of a client that has renewed since. \
+    If another cluster has written to the same archive, select this cluster's history with \
+    --timeline";
 
 pub(super) enum TrustPlan {
     Keep,
@@ -154,9 +154,9 @@ impl TrustPlan {
                  certificate",
             ),
             Self::Complete(vouched) if vouched.fit == RootFit::Unrelated => plan.change(
-                "keep this machine's CAs, whose root has signed none of the backup's CAs. Unless \
-                 the CAs were replaced after the backup, stop here and add --root-key with this \
-                 cluster's key",
+                "keep this machine's CAs, although their root CA has signed none of the backup's \
+                 CAs. Unless the CAs were replaced after the backup, stop here and add \
+                 --root-key with this cluster's key",
             ),
             Self::Complete(_) => plan.change(
                 "keep this machine's CAs, name and address, and add the revocations and shared \
@@ -211,7 +211,10 @@ impl Restoration {
         let Vouched { client_cas, revoked, shared_names, .. } = &self.vouched;
         let dir = machine.layout.dir().display();
         if machine.layout.root().exists() {
-            plan.change(format!("set aside the CAs and certificates in {dir}"));
+            plan.change(format!(
+                "move the existing CAs and certificates in {dir} out of the way, \
+                without deleting them"
+            ));
         }
         plan.change(format!(
             "create issuing CAs under {:?}, this machine's certificates, and {}",
@@ -236,14 +239,14 @@ impl Restoration {
     fn list_losses(&self, machine: &Machine, plan: &mut Plan) {
         let Vouched { fit, client_cas, refused_cas, revoked, .. } = &self.vouched;
         if *fit == RootFit::Replaced {
-            let why = "this root CA was replaced before the backup, so clients with the newer \
-                       ca.crt would need this machine's ca.crt. Use the root.key that was saved \
-                       after the replacement";
+            let why = "the root CA of --root-key was replaced before the backup, so clients with \
+                the newer ca.crt would need this machine's ca.crt. Use the root.key that was \
+                saved after the replacement";
             plan.harm(Harm::Access, why);
         }
         for ca in subjects(refused_cas) {
             let why = format!(
-                "the key has not signed the backup's CA {ca:?}, so that CA's clients would be \
+                "--root-key has not signed the backup's CA {ca:?}, so that CA's clients would be \
                  rejected. To keep those clients, add --trust with your own copy of the CA \
                  certificate, or with a client's certificate file"
             );
@@ -300,8 +303,8 @@ impl Restoration {
         report.steps(&steps);
         for name in &self.vouched.uncertified_names {
             report.warn(format!(
-                "the shared server name {name:?} was not restored, because no certificate in the \
-                 backup confirms it; if the name is yours, run: {}",
+                "the server certificates' shared host name {name:?} was not restored, because no \
+                 certificate in the backup contains that name; if the name is yours, run: {}",
                 CertTask::AddSharedName.command(layout.dir())
             ));
         }
@@ -330,7 +333,8 @@ pub(super) fn advice(machine: &Machine) -> Vec<String> {
             CertTask::Revoke { serial: "NAME" }.command(dir)
         ),
         format!(
-            "if a lost member had no name, revoke any copy of its admin certificate:\n{}",
+            "if a lost member had no name, its admin client certificate is still accepted; if \
+             you have a copy of that file, revoke it:\n{}",
             CertTask::Revoke { serial: "FILE" }.command(dir)
         ),
         format!(

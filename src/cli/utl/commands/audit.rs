@@ -122,8 +122,12 @@ fn text(report: &Report) -> String {
         (report.empty_files, "files that contain no audit log lines"),
         (report.foreign_lines, "lines of other programs, not checked"),
         (first_seq - 1, "earlier lines that are not in these files"),
-        (report.new_chains, "restarts with a new chain (earlier lines could be missing)"),
-        (report.crashes, "restarts without a preceding Stop line"),
+        (
+            report.new_chains,
+            "server restarts that began a new hash chain (earlier lines could be \
+            missing)",
+        ),
+        (report.crashes, "server restarts with no clean shutdown (Stop line) logged before them"),
         (report.torn_writes, "incomplete writes"),
         (report.dropped_lines, "lines that the server dropped"),
         (report.anchored_lines, "lines verified by --anchor"),
@@ -141,8 +145,8 @@ fn text(report: &Report) -> String {
     }
     if !report.ends_with_stop {
         text.push_str(
-            "no Stop line at the end: the server is still running or has crashed, or the log was \
-             truncated\n",
+            "no Stop line at the end of the audit log to record a clean shutdown: the server is \
+             still running or has crashed, or the log was truncated\n",
         );
     }
     text

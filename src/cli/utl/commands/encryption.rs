@@ -91,7 +91,7 @@ fn status(parsed: &Parsed) -> Result<(), Failure> {
         }
         ("simple", _) if is_changing => UNFINISHED.into(),
         ("simple", Some(id)) if !others.is_empty() => format!(
-            "the store is encrypted with master key {}, but older stores that were set aside are \
+            "the store is encrypted with master key {}, but these older copies of the data are \
              not: {}",
             id.escape_debug(),
             others.join(", ")

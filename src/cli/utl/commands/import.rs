@@ -90,8 +90,8 @@ fn print_conditions(imported: &Imported, read: &BTreeSet<MemberId>) {
     if imported.unapplied > 0 {
         let count = imported.unapplied;
         eprintln!(
-            "later Raft log entries: {count}; the members apply them once they have agreed on a \
-             log"
+            "later Raft log entries: {count}; these are imported but not applied until the \
+             members start and agree on which entries are committed"
         );
     }
     let voters = imported.members.iter().filter(|member| !member.is_learner);
@@ -99,9 +99,9 @@ fn print_conditions(imported: &Imported, read: &BTreeSet<MemberId>) {
         2 * voters.clone().filter(|it| read.contains(&it.id)).count() > voters.count();
     if imported.needs_same_log {
         eprintln!(
-            "import the same directories for every member: with keys of API version 2, a freeze \
-             or an unfinished membership change, members that were imported from different logs \
-             refuse each other"
+            "import the same directories for every member: the data contains keys of API version \
+             2, a write freeze or an unfinished membership change, so members that were \
+             imported from different Raft logs would refuse each other"
         );
     }
     if !is_majority && (imported.needs_same_log || !read.contains(&imported.identity.member)) {

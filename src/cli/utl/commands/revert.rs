@@ -67,7 +67,8 @@ fn run(parsed: &Parsed) -> Result<(), Failure> {
     let log = reverted.log.map(|log| format!(", and its log in {}", log.display()));
     eprintln!("{}", reverted.report);
     eprintln!(
-        "the store of etcd in Rust is kept in {}{}: delete it once the Go etcd is serving clients",
+        "the data from before the revert is kept in {}{}: delete it once the Go etcd is serving \
+         clients",
         reverted.store.display(),
         log.unwrap_or_default()
     );

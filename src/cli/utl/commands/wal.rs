@@ -180,8 +180,8 @@ fn damaged(wal: &Inspection, cause: &WalError) -> Failure {
         _ => "no entry before the damage is readable".to_owned(),
     };
     error(format!(
-        "{cause}\n{extent}; without other members or a backup, \
-         `etcdutl snapshot save --skip-wal` saves what the state database holds"
+        "{cause}\n{extent}; if you have no other member and no backup, `etcdutl snapshot save \
+         --skip-wal` saves the data that was already applied to the database"
     ))
 }
 

@@ -73,8 +73,8 @@ pub(crate) fn prepare(
     if pki.layout().is_separated() && pki.has_revocations()? {
         let file = missing.first().map(|path| path.display().to_string()).unwrap_or_default();
         let hint = format!(
-            "certificates have been revoked, so this file is not created automatically; create \
-             it with `{}`",
+            "certificates have been revoked, so missing files are not created automatically, \
+             which could undo a revocation; create the file with `{}`",
             CertTask::Init.command(pki.layout().dir())
         );
         return Err(CommandError::Failed(format!("{file} is missing; {hint}")));

@@ -40,8 +40,8 @@ flags! { FLAGS + [ADDRESS, NOW, SAN, TTL, KEY_TYPE, FORCE, DRY_RUN, YES, ACCEPT_
              of the directory.",
         placeholder("USER");
     CONFIG_FILE: String = "config-file",
-        "The member's configuration file. A file that this command did not create is only read.\n    \
-             With --address or --now, the default is etcd.conf.yml next to --pki-dir.",
+        "The member's configuration file. It is modified only if `etcd init` created it.\n    \
+         With --address or --now, the default is etcd.conf.yml next to --pki-dir.",
         placeholder("FILE");
     CONFIG_OUT: String = "config-out",
         "Write the configuration to this file instead.", placeholder("FILE");

@@ -31,13 +31,18 @@ pub(super) fn of_certificates(layout: &Layout, args: &Args) -> Plan {
         return plan;
     }
     let access = format!(
-        "a member has run with these CAs, and with new CAs would reject all its clients. To \
-         replace the CAs without downtime, run `{}` on a machine with the CA keys",
+        "a member has run with these CAs; if they are overwritten, that member would reject all \
+         its clients. To replace the CAs without downtime, run `{}` on a machine with the CA \
+         keys",
         CertTask::RotateCas(RotationStep::Start).command(layout.dir())
     );
     plan.harm(Harm::Access, access);
     if !matches!(member, Ok(Some(file)) if file.others().next().is_none()) {
-        plan.harm(Harm::Quorum, "the other members would reject this member, and lose its vote");
+        plan.harm(
+            Harm::Quorum,
+            "the other members would reject this member's new certificate, \
+            so the cluster would lose a voter",
+        );
     }
     plan
 }

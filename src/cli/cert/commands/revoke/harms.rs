@@ -61,8 +61,9 @@ impl Impact {
         let Some(mut voters) = find_voters(&machine.layout, config, args)? else {
             self.plan.harm(
                 Harm::Quorum,
-                "no member responds, so the cluster may depend on these certificates. Start the \
-                 members, or specify their location with --config-file or --endpoints.",
+                "no member responds, so it is unknown whether revoking these certificates would \
+                 break the quorum. Start the members, or specify their location with \
+                 --config-file or --endpoints.",
             );
             return Ok(Vec::new());
         };

@@ -70,9 +70,9 @@ impl View {
             let generation = report.as_ref().map(|report| report.generation);
             let mut blocker = match generation {
                 None => Some(
-                    "has not reported; `etcd cert serve` must run, and the member's issuer.json \
-                     must name that issuer (`etcd cert issue peer NAME --issuer URL` writes that \
-                     file)"
+                    "has not reported which CAs it trusts; `etcd cert serve` must run, and the \
+                     member's issuer.json must contain the URL of that issuer (`etcd cert issue \
+                     peer NAME --issuer URL` writes that file)"
                         .to_owned(),
                 ),
                 Some(found) if found != trusted.generation => {
@@ -102,8 +102,9 @@ impl View {
             missing.extend(self.certificates());
             missing.extend(self.unrecorded.iter().map(|name| {
                 format!(
-                    "any certificates that {name:?} signed before its records were lost; add \
-                    --force once none of those certificates is in use"
+                    "any certificates that the former CA {name:?} signed, which cannot be listed \
+                     because its records were lost; add --force once none of those certificates \
+                     is in use"
                 )
             }));
         }
@@ -116,7 +117,10 @@ impl View {
             let what = describe(info);
             let serial = hex(&info.serial);
             let revoke = CertTask::Revoke { serial: &serial }.command(&self.dir);
-            format!("{what}; its holder must renew it, or if nobody uses it any more: {revoke}")
+            format!(
+                "{what}; renew this certificate on the machine that uses it, or revoke it if \
+                nobody uses it any more: {revoke}"
+            )
         })
     }
 

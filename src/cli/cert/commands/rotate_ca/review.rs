@@ -25,7 +25,7 @@ fn text(list: &[CertificateInfo]) -> String {
     let lines: String = list.iter().map(line).collect();
     format!(
         "The new CAs will renew these {} certificates; revoke any that you do not recognise \
-         (`etcd cert list` names their holders):{lines}",
+         (`etcd cert list` shows who owns each certificate):{lines}",
         list.len()
     )
 }
@@ -61,7 +61,7 @@ pub(super) fn approve(
     if reviewed.is_some_and(|reviewed| reviewed != digest(&list)) {
         return Err(CommandError::Failed(format!(
             "the certificates to renew have changed since they were reviewed, so the old CAs \
-             still sign; review the certificates again: {status_command}"
+             still sign all certificates; review the certificates again: {status_command}"
         )));
     }
     eprintln!("{}", text(&list));

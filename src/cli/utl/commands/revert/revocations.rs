@@ -38,8 +38,8 @@ pub(super) fn convert(parsed: &Parsed, data_dir: &Path) -> Result<(), Failure> {
         let shown = target.display();
         write(&sources, files::pinned(data_dir), side).map_err(|error| {
             let text = format!(
-                "the store is reverted, but {shown} could not be written: {error}; fix \
-                that, and run this again"
+                "the store is reverted to the format of the Go etcd, but {shown} could not be \
+                 written: {error}; fix that, and run this again"
             );
             Failure::new(ExitKind::Error, text)
         })?;
