@@ -277,8 +277,8 @@ pub struct End {
 }
 
 /// The obstacle of an agent that has just begun, and has not read the archive yet.
-pub const UNCHECKED: &str =
-    "no snapshot is available yet from which the latest changes can be restored";
+/// Do not reword: other releases match this text in the stored heartbeat.
+pub const UNCHECKED: &str = "no snapshot is known yet that leads to the present";
 
 /// What the active agent writes every few seconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

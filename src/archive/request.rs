@@ -14,8 +14,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// failure from before it.
 const HEARTBEATS: u64 = 3;
 /// The beginning of the failure that an agent reports when it cannot delete a request.
-const UNDELETED: &str =
-    "the snapshot is saved, but the snapshot request could not be deleted from the archive";
+/// Do not reword: other releases match this text in the stored heartbeat.
+const UNDELETED: &str = "the snapshot is saved, but the store does not delete the request";
 
 /// Where a request is stored.
 #[derive(Clone, Copy, PartialEq, Eq)]

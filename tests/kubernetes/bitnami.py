@@ -60,7 +60,7 @@ def error_of(action):
 def move(cluster, replicas=3):
     install_theirs(cluster, replicas)
     before, token = cluster.members(), cluster.client().headers
-    check("another chart's" in error_of(lambda: cluster.helm("--reset-values")), "their release is upgraded")
+    check("another chart" in error_of(lambda: cluster.helm("--reset-values")), "their release is upgraded")
     uninstall_theirs(cluster)
     install_ours(cluster, replicas, "--wait")
     cluster.settle(replicas)
