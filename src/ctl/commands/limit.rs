@@ -134,7 +134,10 @@ async fn history(session: &Session, response: &LimitListResponse) -> History {
                 history.insert(prefix.clone(), space.unwrap_or_default().history_bytes);
             }
             Err(why) => {
-                eprintln!("warning: the history of some prefixes is unknown: {why}");
+                eprintln!(
+                    "warning: cannot show how much space old revisions take under some \
+                     prefixes: {why}"
+                );
                 break;
             }
         }

@@ -58,7 +58,8 @@ async fn differences(undo: &Undo, earlier: &mut Earlier) -> Result<Vec<Candidate
     };
     undo.scan(&range, earlier.newest, compare).await?;
     if let Some(timeline) = earlier.verify.filter(|_| !is_same_history) {
-        let why = "whose keys show that the cluster has a different lineage";
+        let why = "whose keys do not match the cluster's history, so the cluster may have been \
+             restored or recreated";
         return Err(UndoError::OtherHistory { timeline, why });
     }
     found.extend(keys.into_iter().map(|(key, before)| {

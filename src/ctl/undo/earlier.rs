@@ -84,9 +84,11 @@ async fn check_timeline(undo: &Undo, source: &Source, point: &Point) -> Result<(
     let why = if timeline.cluster != header.cluster_id {
         "which belongs to another cluster"
     } else if heartbeat.timeline != timeline.to_string() {
-        "which is not the current timeline, so the cluster may have a different lineage"
+        "which the archive agent no longer writes to, so the cluster may have been \
+         restored or recreated since"
     } else if heartbeat.revision.max(point.revision) > header.revision {
-        "which is ahead of the cluster, so the cluster was restored since"
+        "which has a higher revision than the cluster, so the cluster must have been \
+         restored from an older backup"
     } else {
         return Ok(());
     };

@@ -45,8 +45,9 @@ pub enum UndoError {
     )]
     TooOld { version: String },
     #[error(
-        "revision {revision}, the newest deletion, is the last in a long series of revisions \
-         that revert each other, so it may be an undo itself: pass --to-revision"
+        "cannot tell which deletion to undo: the newest, at revision {revision}, ends \
+         a long series of revisions that revert each other, and may itself come from \
+         `etcdctl undo`: pass --to-revision"
     )]
     Alternating { revision: i64 },
     #[error(
@@ -64,7 +65,8 @@ pub enum UndoError {
     #[error("a cluster does not record when keys change: --to-time needs --archive")]
     NeedsArchive,
     #[error(
-        "the archive has that moment in timeline {timeline}, {why}; to use it anyway, pass \
+        "the requested revision or time is in the archive's timeline {timeline} (an \
+         unbroken run of archived changes), {why}; to use that data anyway, pass \
          --timeline={timeline}"
     )]
     OtherHistory { timeline: TimelineId, why: &'static str },

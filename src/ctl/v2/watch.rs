@@ -31,8 +31,9 @@ pub(super) static WATCH: Command = Command {
 
 pub(super) static EXEC_WATCH: Command = Command {
     flags: &[AFTER_INDEX.spec, RECURSIVE.spec],
-    description: "The command finds the change in ETCD_WATCH_ACTION, ETCD_WATCH_KEY, ETCD_WATCH_VALUE and\n\
-                  ETCD_WATCH_MODIFIED_INDEX.",
+    description: "The command that you pass receives each change in the environment \
+         variables\nETCD_WATCH_ACTION, ETCD_WATCH_KEY, ETCD_WATCH_VALUE \
+         and\nETCD_WATCH_MODIFIED_INDEX.",
     run: Some(|command, parsed, environment| {
         block_on(until_interrupted(exec_watch(command, parsed, environment)))
     }),

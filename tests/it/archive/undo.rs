@@ -94,7 +94,8 @@ async fn another_history_is_used_only_if_it_is_named() {
     std::fs::remove_dir_all(cluster.members[0].data()).unwrap();
     cluster.restart(0).await;
     let other = single().await;
-    for (cluster, why) in [(&cluster, "whose keys show"), (&other, "belongs to another cluster")] {
+    for (cluster, why) in [(&cluster, "keys do not match"), (&other, "belongs to another cluster")]
+    {
         for key in ["/p/c", "/q", "/q"] {
             put(&cluster.client(0), key, "2").await;
         }

@@ -31,7 +31,7 @@ fn the_units_connect_by_the_settings_of_the_member_also_after_auth_init() {
     backup.args(TIMEOUTS).env("SYSTEMD_UNIT_PATH", home);
     let refused = run(&mut backup);
     assert!(
-        refused.stderr.contains("accepts none of its own certificates; set ETCDCTL_"),
+        refused.stderr.contains("in its own configuration from etcdctl; set ETCDCTL_"),
         "{refused:?}"
     );
 

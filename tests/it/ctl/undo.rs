@@ -144,7 +144,7 @@ fn undo_to_a_revision(tool: &Tool) {
     tool.ok("put /p/c 3");
     let line = format!("undo /p/ --to-revision={target} --yes");
     let ended =
-        tool.refused(&format!("{line} -w json"), 1, "left 1 key alone because of conflicts");
+        tool.refused(&format!("{line} -w json"), 1, "did not revert 1 key because of conflicts");
     let lines: Vec<Value> = ended.stdout.lines().map(|line| line.parse().unwrap()).collect();
     for (list, key) in [("recreate", "a"), ("revert", "b"), ("conflicts", "c"), ("delete", "d")] {
         assert_eq!(lines[0]["plan"][list], json!([STANDARD.encode(format!("/p/{key}"))]), "{list}");
@@ -199,13 +199,13 @@ fn undo_on_live_leases(tool: &Tool) {
     let target = tool.txn(&["put /p/attached 1"]);
     let before = tool.state();
     tool.ok("del /p/released");
-    tool.refused("undo /p/ --yes", 1, "left 1 key alone");
+    tool.refused("undo /p/ --yes", 1, "did not revert 1 key");
     tool.ok("put /p/detached 2");
     for (key, lease) in [("attached", &new), ("kept", &old), ("passed", &new), ("taken", &new)] {
         tool.ok(&format!("put /p/{key} 2 --lease={lease}"));
     }
     let line = format!("undo /p/ --yes --to-revision={target}");
-    tool.refused(&line, 1, "left 5 keys alone");
+    tool.refused(&line, 1, "did not revert 5 keys");
     assert_eq!(tool.values(), "attached=2 detached=2 kept=1 passed=2 taken=2");
     assert!(tool.ok(&format!("{line} --force")).contains("overwrite 5 keys in conflict"));
     assert_eq!(tool.state(), before);
@@ -282,7 +282,7 @@ async fn undo_needs_only_the_prefix_in_the_production_profile() {
     assert!(tool.ok("undo /p/ --yes").ends_with("Changed 2 keys.\n"));
     let undone = tool.revision();
     assert!(tool.ok("undo /p/ --yes").ends_with("Nothing to change.\n"));
-    tool.refused(&format!("undo /p/ --yes --to-revision={target}"), 1, "left 1 key alone");
+    tool.refused(&format!("undo /p/ --yes --to-revision={target}"), 1, "did not revert 1 key");
     assert_eq!(tool.revision(), undone);
 }
 
@@ -292,7 +292,7 @@ fn the_whole_revision_of_a_deletion_is_reverted_unless_written_since() {
     tool.txn(&["put /p/a 1", "put /p/b 1", "put /p/c 1", "put /p/d 1", "put /p/bb 1"]);
     tool.txn(&["del /p/a", "del /p/b", "put /p/c 2", "put /p/d 2", "put /p/e 2"]);
     tool.txn(&["put /p/b 3", "put /p/bb 3", "put /p/d 3"]);
-    let out = tool.refused("undo /p/ --yes", 1, "left 2 keys alone").stdout;
+    let out = tool.refused("undo /p/ --yes", 1, "did not revert 2 keys").stdout;
     assert!(out.contains("(see --force):\n  \"/p/b\"\n  \"/p/d\"\nChanged 3 keys.\n"), "{out}");
     assert_eq!(tool.values(), "a=1 b=3 bb=3 c=1 d=3");
 }
@@ -351,7 +351,7 @@ fn what_changes_after_the_preview_is_left_alone() {
     tool.txn(&["put /p/a 3", "put /p/b 3", "put /p/d 3"]);
     terminal.type_line("y");
     let (out, code) = terminal.end();
-    assert!(out.contains("left 3 keys alone"), "{out}");
+    assert!(out.contains("did not revert 3 keys"), "{out}");
     assert_eq!((code, tool.values().as_str()), (Some(1), "a=3 b=3 c=1 d=3"));
 }
 
@@ -383,7 +383,7 @@ fn a_lock_keeps_its_holder() {
     let mut holder = Process::start(tool.command().args(["lock", "/p/lock"]));
     holder.wait_line("the lock", |line| line.starts_with("/p/lock/").then_some(()));
     let held = tool.state();
-    tool.refused(&format!("undo /p/ --to-revision={target} --yes"), 1, "left 1 key alone");
+    tool.refused(&format!("undo /p/ --to-revision={target} --yes"), 1, "did not revert 1 key");
     assert_eq!(tool.state(), held);
 }
 

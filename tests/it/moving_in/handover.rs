@@ -34,7 +34,7 @@ async fn follow_outlasts_a_cluster_without_a_leader() {
     };
     writer.call(write).await.unwrap();
     late.wait_line("Ready at ");
-    assert_freezes(&old, "follow processes that are ready: 1 of 1");
+    assert_freezes(&old, "`etcdctl follow` processes that are ready: 1 of 1");
     for follower in [running, late] {
         let ours = Server::start_on(&Kind::Ours, follower.completed(), &[]);
         assert!(ours.metric("etcd_debugging_mvcc_keys_total") > 0.0);
@@ -84,7 +84,7 @@ fn freeze_refuses_until_the_follower_of_each_new_member_is_ready() {
         assert_refuses(&old, "ready: 1 of 3; not ready: number 2, 3 of");
         assert_eq!(query(&Kind::Ours, source.address(), "put k v")["header"]["revision"], 2);
         let followers = [first, ready("b"), ready("c")];
-        assert_freezes(&old, "follow processes that are ready: 3 of 3");
+        assert_freezes(&old, "`etcdctl follow` processes that are ready: 3 of 3");
         for mut follower in followers {
             follower.wait_line("Took over revision 2 with 0 leases");
             follower.completed();
@@ -97,7 +97,7 @@ fn freeze_refuses_until_the_follower_of_each_new_member_is_ready() {
 fn freeze_needs_no_follower_and_can_be_forced() {
     let source = start(&Kind::Ours);
     let old = [format!("--endpoints={}", source.url())];
-    assert_freezes(&old, "no follow process was found");
+    assert_freezes(&old, "no `etcdctl follow` process was found");
     query(&Kind::Ours, source.address(), "alarm disarm");
     let mut follower = Follower::start(&old, "default", &[("default", ALONE)]);
     follower.wait_line("Ready at ");

@@ -13,7 +13,7 @@ use etcd_cli::command::output::show;
 use etcd_cli::command::{Arguments, Command};
 
 flags! { FLAGS + [ARCHIVE, ENCRYPT_TO, KEEP_FOR, KEEP_SNAPSHOTS];
-    CLUSTER_ID: String = "cluster-id", "hexadecimal ID of the cluster that the archive belongs to from now on";
+    CLUSTER_ID: String = "cluster-id", "assign the archive to the cluster with this hexadecimal ID";
     NO_ENCRYPTION: bool = "no-encryption", "let agents without --encrypt-to write to an encrypted archive";
 }
 
@@ -64,8 +64,8 @@ async fn configure(parsed: &Parsed) -> Result<(), Failure> {
     if is_plain && let Ok(Some(Heartbeat { agent, released: false, .. })) = store.heartbeat().await
     {
         eprintln!(
-            "warning: the agent {agent:?} has not stopped; if that agent has --encrypt-to set, \
-             it will turn encryption on again"
+            "warning: the archive agent {agent:?} has not stopped; if that agent has \
+             --encrypt-to set, it will turn encryption on again"
         );
     }
     show(format!("The archive is {settings}\n").as_bytes())

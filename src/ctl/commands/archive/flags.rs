@@ -30,7 +30,7 @@ pub(crate) const TO_TIME: Flag<String> =
     Flag::new("to-time", "the time to go back to: '2026-12-26 14:05', RFC 3339 or '10m ago'");
 pub(crate) const TIMELINE: Flag<String> = Flag::new(
     "timeline",
-    "archive timeline to read: a name from `archive list`, or a prefix of the name",
+    "timeline (unbroken run of changes) to read: a name from `archive list`, or its prefix",
 );
 pub(crate) const KEEP_FOR: Flag<String> = Flag::new(
     "keep-for",

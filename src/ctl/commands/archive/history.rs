@@ -122,7 +122,11 @@ fn simple(change: &Change<'_>) -> String {
     let mut line = format!("{} {time} {} {}", change.revision, kind.as_str_name(), quote(&kv.key));
     line.extend((kind == EventType::Put).then(|| format!(", {} bytes", kv.value.len())));
     line.extend((kv.lease != 0).then(|| format!(", lease {}", hex_id(kv.lease))));
-    line + if change.is_late { " (made at an unknown earlier time)\n" } else { "\n" }
+    line + if change.is_late {
+        " (this change was made at an unknown earlier time)\n"
+    } else {
+        "\n"
+    }
 }
 
 fn json(change: &Change<'_>) -> String {

@@ -115,8 +115,9 @@ fn summary(Listed { catalog, settings }: &Listed) -> String {
         catalog.timelines.iter().filter(|it| it.end.as_ref().is_some_and(|end| end.abandoned))
     {
         out += &format!(
-            "The cluster was restored or replaced after timeline {id}. The timeline is kept \
-             until you run `etcdctl archive prune --timeline {id}`\n",
+            "The cluster was restored or replaced after timeline {id} (an unbroken run of \
+             archived changes). That part of the archive is kept until you run `etcdctl \
+             archive prune --timeline {id}`\n",
             id = timeline.id
         );
     }

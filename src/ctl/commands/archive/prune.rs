@@ -13,7 +13,8 @@ use etcd_cli::command::{Arguments, Command};
 
 flags! { FLAGS + [ARCHIVE, KEEP_FOR, KEEP_SNAPSHOTS];
     DRY_RUN: bool = "dry-run", "count what would be deleted, and delete nothing";
-    TIMELINE: String = "timeline", "also delete this whole timeline, given by its name or a prefix of it";
+    TIMELINE: String = "timeline", "also delete this timeline (unbroken run of changes): a name from `archive \
+         list`, or its prefix";
 }
 
 pub(crate) static COMMAND: Command = Command {
@@ -38,7 +39,8 @@ async fn prune(parsed: &Parsed) -> Result<(), Failure> {
     let discarded = match values.given(&TIMELINE) {
         Some("") => {
             return Err(Failure::bad_args(
-                "--timeline is empty: specify a timeline, or omit the flag",
+                "--timeline is empty: specify a timeline name from `etcdctl archive list`, \
+                 or omit the flag",
             ));
         }
         Some(prefix) => Some(retention::discardable(&store, prefix).await.map_err(failed)?),

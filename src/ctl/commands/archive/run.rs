@@ -33,7 +33,7 @@ flags! { FLAGS + [ARCHIVE, ENCRYPT_TO, KEEP_FOR, KEEP_SNAPSHOTS, SCRATCH_DIR, SE
     AGENT_NAME: String = "agent-name",
         "name of this agent, as shown by `archive list` and other agents; the host name if empty";
     FLUSH_INTERVAL: Duration = "flush-interval",
-        "how long changes are batched into one object", default("500ms");
+        "how long to collect changes before writing them to the archive", default("500ms");
     LISTEN_METRICS: String = "listen-metrics", "HOST:PORT at which to serve /metrics and /health over HTTP";
     MAX_SPOOL_BYTES: u64 = "max-spool-bytes",
         "bytes of changes to keep in --scratch-dir while the archive cannot be written", default("4294967296");
@@ -100,7 +100,7 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     };
     tokio::select! {
         ended = agent.run(&stop) => ended.map_err(failed),
-        () = stopping => Err(Failure::new(ExitKind::Interrupted, "interrupted: the last changes may be missing")),
+        () = stopping => Err(Failure::new(ExitKind::Interrupted, "interrupted: the last changes may be missing from the archive")),
     }
 }
 

@@ -70,8 +70,8 @@ async fn verify(parsed: &Parsed) -> Result<(), Failure> {
     let ends = format!("ends at revision {}, {} ({relative})", end.revision, display(end.time));
     if max_age.is_some_and(|max_age| age > max_age || ahead > MAX_SKEW) {
         let text = format!(
-            "the archive is intact, but not within --max-age: it {ends}; check that the archive \
-             agent is running"
+            "the archive is intact, but not within --max-age: the archived history \
+             {ends}; check that the archive agent is running"
         );
         return Err(Failure::new(ExitKind::Error, text));
     }

@@ -70,8 +70,8 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     for Need { user, client, .. } in task.kept() {
         if task.before.holds(user, MARK) && noted.insert(user) {
             eprintln!(
-                "note: the file lacks the user {user}, but the user is kept because {client} \
-                 logs in as that user"
+                "note: the user {user} is not listed in the applied file, but is kept \
+                 because {client} logs in as that user"
             );
         }
     }

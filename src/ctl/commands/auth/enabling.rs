@@ -109,9 +109,10 @@ async fn check_access(
         return Ok(());
     }
     let text = format!(
-        "this command could not log in ({}), and has no password for root. A certificate \
-         authenticates a user only if the members run with --client-cert-auth; otherwise pass \
-         --user NEW:PASSWORD, which adds that administrator",
+        "this command could not log in ({}), and has no password for root. A \
+         certificate authenticates a user only if the members run with \
+         --client-cert-auth; otherwise pass --user NEW:PASSWORD to create an \
+         administrator with that name and password",
         describe(&refusal)
     );
     Err(Failure::new(ExitKind::Error, text))

@@ -32,12 +32,20 @@ pub(super) fn read(dir: &Path, wanted: &AuthFile) -> Result<Passwords, Failure> 
             continue;
         }
         if user != ROOT && !wanted.users.contains_key(&user) {
-            return Err(refused(&path, "there is no such user; add it to `users`"));
+            return Err(refused(
+                &path,
+                "there is no such user; add the user that this password file is named after \
+                 to `users` in the file that you apply",
+            ));
         }
         let password =
             fs::read_to_string(&path).map_err(|error| refused(&path, &io_error(&error)))?;
         if stripped(&password).is_empty() || stripped(&password).contains('\0') {
-            return Err(refused(&path, "write a password into the file, in UTF-8"));
+            return Err(refused(
+                &path,
+                "the password file is empty or contains a NUL byte; write a password into \
+                 the file, in UTF-8",
+            ));
         }
         if stripped(&password) != password {
             eprintln!(

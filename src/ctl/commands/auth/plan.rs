@@ -79,8 +79,9 @@ impl Task {
         let is_unknown = caller.is_none() && self.before.is_enabled;
         for user in self.demoted().filter(|_| is_unknown) {
             let cause = format!(
-                "{user} loses the role root, and may be the user that you are logged in as. Log \
-                 in with --user or a certificate."
+                "{user} loses the role root, and may be the user that you are logged in as. \
+                 Log in with --user or a certificate, so that etcdctl can tell which user \
+                 you are."
             );
             plan.harm(Harm::Access, cause);
         }

@@ -21,8 +21,8 @@ pub(super) fn check(facts: &Facts, needs_repair: bool, tolerance: &Tolerance, re
         match presence(survey, member) {
             Presence::Silent if survey.pods.is_none() && facts.handshakes.explains(member) => {}
             Presence::Silent if needs_repair && survey.is_own(member) => {
-                let text =
-                    "This is the member on this machine. The other findings say how to repair it.";
+                let text = "This member belongs to the local machine. The other findings in this \
+                     report say how to repair the member.";
                 report.add(down(survey, member, severity).advice(text));
             }
             Presence::Silent => {
@@ -34,7 +34,8 @@ pub(super) fn check(facts: &Facts, needs_repair: bool, tolerance: &Tolerance, re
                 let why = attempts(survey, member).join("; ");
                 let why = if why.is_empty() { "the member has no client URL yet" } else { &why };
                 report.unchecked(format!(
-                    "the member {name}, which the other members reach but etcdctl does not: {why}"
+                    "the member {name}: the other members can reach this member, but etcdctl \
+                     cannot: {why}"
                 ));
                 report.is_incomplete = true;
             }
@@ -72,7 +73,8 @@ fn machine(survey: &Survey, member: &Member) -> String {
 
 fn down(survey: &Survey, member: &Member, severity: Severity) -> Finding {
     let listens = survey.pods.is_none() && survey.probes_at(member).any(|it| it.port == Port::Open);
-    let state = if listens { "accepts connections, but does not serve" } else { "is down" };
+    let state =
+        if listens { "accepts connections, but does not serve requests" } else { "is down" };
     Finding::new(severity, "member-down", format!("The member {} {state}.", name_of(member)))
         .evidence(attempts(survey, member))
         .evidence(
@@ -108,18 +110,27 @@ fn with_return(survey: &Survey, finding: Finding, member: &Member, has_quorum: b
         );
     }
     if survey.has_go_members() {
-        let text = "If its data is lost, remove the member, and then add a new one:";
+        let text = "If the member's data is lost, remove the member, and then add a new member:";
         return survey.advise_client(finding, text, removal);
     }
-    let finding = finding.advise("If the member's data is lost or damaged:", &Advice::Rejoin, &on);
+    let finding = finding.advise(
+        "If the member's data is lost or damaged, rejoin the cluster to get a fresh \
+         copy:",
+        &Advice::Rejoin,
+        &on,
+    );
     if issuers::known(survey).is_empty() {
         return finding.advice(
-            "If the machine is lost, rejoin from a new machine that has the same settings.",
+            "If the machine is lost, run `etcd rejoin` on a new machine that has the same \
+             settings.",
         );
     }
     let finding = with_token(survey, finding, "If the machine is lost", &member.name, &on);
     if member.is_learner {
-        finding.advice("If the member is a standby, create the token with --standby.")
+        finding.advice(
+            "If the member is a standby (a permanent learner), create the join token with \
+             --standby.",
+        )
     } else {
         finding
     }
@@ -131,7 +142,7 @@ fn foreign(survey: &Survey, member: &Member, severity: Severity) -> Finding {
     let state = if cluster.is_some() {
         "in another cluster"
     } else {
-        "with data of another lineage (bootstrapped or restored separately)"
+        "with data from a cluster that was bootstrapped or restored separately"
     };
     let summary =
         format!("The member {name} is running {state}, so it does not count towards the quorum.");
@@ -148,7 +159,10 @@ fn foreign(survey: &Survey, member: &Member, severity: Severity) -> Finding {
                 {machine}."
         ))
     } else {
-        let text = format!("If the other members have the right data, rejoin on {machine}:");
+        let text = format!(
+            "If the other members have the right data, rejoin on {machine} to replace \
+             this member's data with theirs:"
+        );
         finding.advise(text, &Advice::Rejoin, &survey.installation_of(member))
     }
 }

@@ -72,7 +72,7 @@ pub(super) fn check(certificates: &Certificates, now: i64, on: &Installation, re
                 continue;
             }
         };
-        report.checked(format!("the dates and the key of {path}"));
+        report.checked(format!("the validity dates and the private key of {path}"));
         let is_on_time =
             present.certificate.as_ref().is_some_and(|info| now < info.schedule().overdue_at());
         let reason = match verdict(present, &Wanted::default(), &TrustState::default(), now) {

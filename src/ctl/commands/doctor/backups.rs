@@ -37,7 +37,7 @@ const MAX_ARCHIVE_AGE: Duration = Duration::from_secs(15 * 60);
 pub(super) const MAX_SNAPSHOT_AGE: Duration = Duration::from_secs(26 * 3600);
 /// For how many seconds after a member's start its first backup may be missing.
 const FIRST_BACKUP_SECONDS: f64 = 120.0;
-pub(super) const LATE: &str = "the files could not be read in time";
+pub(super) const LATE: &str = "the backup files could not be read in time";
 
 enum Location {
     Archive(Store),
@@ -250,7 +250,9 @@ async fn snapshots(
         match verified {
             Some(Ok(false)) => {}
             Some(Ok(true)) => {
-                found.damage.push(format!("{name} is from a cluster with other CAs"));
+                found
+                    .damage
+                    .push(format!("{name} is from a cluster with other CAs than this cluster's"));
                 continue;
             }
             None | Some(Err(BackupError::Open { .. })) => {
@@ -311,7 +313,10 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
             last.judge(&facts.survey, own.filter(|_| has_own.is_some()), report);
         }
     } else if has_own == Some(false) {
-        report.unchecked("backups that are kept elsewhere: pass --archive or --backup-dir");
+        report.unchecked(
+            "backups that are kept elsewhere: pass --archive or --backup-dir to check \
+             them",
+        );
         if let Some(source) = own {
             let finding =
                 Finding::new(Severity::Note, "no-backup", "This machine makes no backups.");
@@ -442,7 +447,7 @@ fn plain_archive(survey: &Survey, source: &Source) -> Finding {
     let summary = "The data is encrypted, but its archive is in plaintext.";
     let on = if source.has_unit() { survey.here() } else { Installation::unknown() };
     Finding::new(Severity::Warning, "archive-plaintext", summary)
-        .evidence([format!("the newest timeline in {} is not encrypted", source.name())])
+        .evidence([format!("the newest archived data in {} is not encrypted", source.name())])
         .advise(
             "Create a key for the archive. Then move the key file, which you \
                 need for a restore, to another machine:",

@@ -35,7 +35,7 @@ pub(super) async fn read(layout: Layout, deadline: Instant) -> Result<CaKeys, St
         let root_key = Some(layout.root_key()).filter(|path| path.is_file());
         Ok(CaKeys { root_key, phase: Pki::open(layout, unix_time())?.trusted()?.phase })
     });
-    read.await.ok_or("the files could not be read in time")?.map_err(|error| error.to_string())
+    read.await.ok_or("the CA files could not be read in time")?.map_err(|error| error.to_string())
 }
 
 pub(super) fn check(keys: Option<&Result<CaKeys, String>>, survey: &Survey, report: &mut Report) {
@@ -50,8 +50,8 @@ pub(super) fn check(keys: Option<&Result<CaKeys, String>>, survey: &Survey, repo
         let summary = "The key of the root CA is still on this machine.";
         let finding = Finding::new(Severity::Note, "root-key", summary);
         report.add(finding.evidence([format!("the key is in {}", path.display())]).advice(
-            "Move the root key to a safe place off this machine. You need it \
-                to recover the CAs, but not to renew certificates.",
+            "Move the root CA's private key to a safe place off this machine. You need \
+             that key to recover lost CAs, but not to renew certificates.",
         ));
     }
     let finish = RotationStep::Finish;

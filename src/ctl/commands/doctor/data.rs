@@ -93,7 +93,11 @@ fn without_majority(survey: &Survey, finding: Finding) -> Finding {
             &Advice::Recover,
             &on,
         )
-        .advise("Then, on each of the other members:", &Advice::Rejoin, &on)
+        .advise(
+            "Then rejoin the recovered cluster from each of the other members:",
+            &Advice::Rejoin,
+            &on,
+        )
 }
 
 fn describe(Seen { name, probe, .. }: &Seen<'_>) -> Vec<String> {
@@ -119,7 +123,8 @@ fn coverage(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
             Some(probe) if is_hashed(probe) => continue,
             Some(_) if member.is_learner => "a learner reports no hash",
             Some(probe) => probe.hashes.failure.as_deref().unwrap_or(
-                "the other voting members reported no hash at the same revision and compaction",
+                "no other voting member reported a hash for the same revision and compaction \
+                 revision, so the data cannot be compared",
             ),
             None => "the member does not respond",
         };
@@ -132,7 +137,7 @@ fn coverage(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     if are_voters_hashed {
         report.checked("hashes");
     } else if seen.iter().any(vouches) {
-        report.checked("data (by the members' own comparison)");
+        report.checked("data consistency (from the members' own hash comparison)");
     } else {
         report.is_incomplete |= survey.voters().count() > 1;
     }
@@ -179,12 +184,13 @@ fn comparisons(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
                 only copy of some writes. If no member has stopped for that \
                 reason, first start the members that are down.",
         );
-        let text = "Repair the stopped member on its machine. Its old data is kept \
-                in the directory set-aside:";
+        let text = "Repair the stopped member on its machine. The member's old data is kept in \
+             the subdirectory `set-aside` of its data directory:";
         report.add(match survey.pods {
             Some(_) => finding.advice(
-                "When the stopped member's pod restarts, it moves the old data to \
-                the directory set-aside and rejoins.",
+                "When the stopped member's pod restarts, the member moves its old data to \
+                 the subdirectory `set-aside` of its data directory, and rejoins the \
+                 cluster.",
             ),
             None => finding.advise(text, &Advice::Rejoin, &survey.elsewhere()),
         });

@@ -33,7 +33,9 @@ pub(super) async fn read(layout: Layout, deadline: Instant) -> Result<Holdings, 
         return Err("run `etcdctl doctor` as root on a machine that has the CA keys".to_owned());
     }
     let read = blocking(deadline, move || Holdings::read(&Pki::open(layout, unix_time())?));
-    read.await.ok_or("the records were not read in time")?.map_err(|error| error.to_string())
+    read.await
+        .ok_or("the records of issued certificates could not be read in time")?
+        .map_err(|error| error.to_string())
 }
 
 pub(super) fn check(holdings: Result<Holdings, String>, facts: &Facts, report: &mut Report) {
@@ -74,7 +76,8 @@ pub(super) fn check(holdings: Result<Holdings, String>, facts: &Facts, report: &
         let member = member_name(&absent, &held).unwrap_or(name);
         if let Some(Member { id, .. }) = unstarted_at(members, &held) {
             report.unchecked(format!(
-                "whether {member} has returned: member {id:x} at its address has not started yet"
+                "whether {member} has rejoined the cluster: member {id:x}, which has the \
+                 same address, has not started yet"
             ));
             continue;
         }
@@ -111,7 +114,11 @@ fn check_predecessors(holdings: &Holdings, facts: &Facts, now: i64, report: &mut
         let held = Vec::from_iter(&target.certificates);
         let mut evidence = describe_valid(&held, now);
         if !target.unrecorded.is_empty() && holdings.may_have_unrecorded(name) {
-            evidence.push("certificates from the former CAs, whose records were lost".to_owned());
+            evidence.push(
+                "the machine may hold certificates from the former CAs; the list of \
+                 certificates that those CAs issued was lost"
+                    .to_owned(),
+            );
         }
         let mut finding = if evidence.is_empty() {
             let left = holdings.left_with(&holdings.earlier_peers(name, member.id));

@@ -100,14 +100,17 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
     let mut is_any_up = false;
     for Seen { name, probe, .. } in &seen {
         for sample in probe.metrics.all(ISSUER_UP) {
-            report.checked("issuers (as of the members' last polls)");
+            report.checked("issuers of certificates (as last seen by the members)");
             let issuer = sample.label("issuer");
             let Ok(url) = Url::parse(issuer) else { continue };
             let has_stopped = |it: &Probe| it.stopped_issuers().any(|url| url == issuer);
             let evidence = if has_stopped(probe) {
                 format!("nothing listens at {issuer}")
             } else if sample.value < 1.0 {
-                format!("{name} could not use {issuer} at its last poll")
+                format!(
+                    "{name} could not use the certificate issuer {issuer} on the last \
+                     attempt"
+                )
             } else {
                 is_any_up |= url.is_local() || !seen.iter().any(|it| has_stopped(it.probe));
                 continue;
@@ -169,7 +172,12 @@ fn stopped(survey: &Survey, machine: &str, outage: Outage, is_any_up: bool) -> F
                 within a minute.",
         );
     if is_any_up {
-        with_ca_keys(survey, finding, "If that machine or the CAs were replaced", machine)
+        with_ca_keys(
+            survey,
+            finding,
+            "If the certificate issuer's machine or the CAs were replaced",
+            machine,
+        )
     } else {
         finding.advice("If every issuer is lost, see `etcd cert recover --help`.")
     }

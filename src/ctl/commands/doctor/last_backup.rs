@@ -48,13 +48,17 @@ impl LastBackup {
     pub(super) fn show(&self, report: &mut Report) {
         report.checked(format!("the cluster's record of its newest backup ({})", self.describe()));
         if !self.has_member {
-            report.unchecked(format!("whether {} still exists, and is intact", self.location));
+            report.unchecked(format!(
+                "whether the backup {} still exists and is intact",
+                self.location
+            ));
         }
     }
 
     /// For a machine without backups of its own. `own` is where it would keep them.
     pub(super) fn judge(&self, survey: &Survey, own: Option<&Source>, report: &mut Report) {
-        report.unchecked(format!("whether {} still exists, and is intact", self.location));
+        report
+            .unchecked(format!("whether the backup {} still exists and is intact", self.location));
         let summary = if !self.is_fresh() {
             format!("The cluster's newest backup is {} old.", display_length(self.age))
         } else if self.has_member {

@@ -119,10 +119,10 @@ pub(super) fn retirement(facts: &Facts) -> Option<Report> {
         finding = finding.advise("Keep etcd disabled:", &Advice::KeepOff, on);
     }
     let mut report = Report::default();
-    "It is not known how many machines may fail: this machine has left the cluster."
+    "The cluster's fault tolerance is unknown: this machine has left the cluster."
         .clone_into(&mut report.headline);
     report.is_incomplete = true;
-    report.unchecked("the cluster: run `etcdctl doctor` on a member's machine");
+    report.unchecked("the health of the cluster: run `etcdctl doctor` on a member's machine");
     report.add(with_token(
         survey,
         finding,

@@ -19,12 +19,13 @@ pub(super) fn check(facts: &Facts, needs_repair: bool, report: &mut Report) {
     let seen = survey.seen();
     if let Some(failure) = &survey.login_failure {
         report.unchecked(format!(
-            "everything that needs a login, because the login failed: {failure}"
+            "all checks that need authentication, because the login failed: {failure}"
         ));
     }
     if seen.is_empty() {
         report.unchecked(
-            "everything that members report: links, data, disks, quota and certificates",
+            "everything that members report: peer links, data, disks, quota and \
+             certificates",
         );
         if survey.members.is_empty() {
             return no_response(facts, report);
@@ -52,7 +53,7 @@ pub(super) fn failure(probe: &Probe) -> String {
 }
 
 fn no_response(facts: &Facts, report: &mut Report) {
-    "It is not known how many machines may fail: no known member responds."
+    "The cluster's fault tolerance is unknown: no known member responds."
         .clone_into(&mut report.headline);
     report.add(unreached(facts));
 }
@@ -85,7 +86,8 @@ fn gaps(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
         }
         if probe.metrics.is_empty() {
             report.unchecked(format!(
-                "the links, disk, quota, settings and clients of {name}: {}/metrics cannot be read",
+                "the peer links, disk, quota, settings and clients of {name}: \
+                 {}/metrics cannot be read",
                 probe.endpoint
             ));
         }
@@ -95,7 +97,7 @@ fn gaps(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
         let is_listed = survey.members.iter().any(|it| it.client_ur_ls.contains(&probe.endpoint));
         if survey.is_foreign(probe) {
             report.unchecked(format!(
-                "{}, which belongs to another cluster or was restored separately",
+                "the endpoint {}, which belongs to another cluster or was restored separately",
                 probe.endpoint
             ));
             report.is_incomplete = true;
@@ -106,12 +108,12 @@ fn gaps(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
 }
 
 fn without_list(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
-    "It is not known how many machines may fail: no endpoint lists the members."
+    "The cluster's fault tolerance is unknown: no endpoint lists the members."
         .clone_into(&mut report.headline);
     report.is_incomplete = true;
     report.unchecked(
-        "the other members: include a voting member in --endpoints, and pass \
-            --user if authentication is enabled",
+        "the other members: to check them, include a voting member in --endpoints, \
+         and pass --user if authentication is enabled",
     );
     if !survey.has_leader() {
         report
@@ -147,7 +149,7 @@ fn links(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
         for to in seen.iter().filter(|to| to.id != from.id) {
             if !from.probe.shows_links() {
                 report.unchecked(format!(
-                    "the links of {}: the member does not report its peer connections",
+                    "the peer links of {}: the member does not report them",
                     from.name
                 ));
             } else if !from.probe.reaches(to.id) {

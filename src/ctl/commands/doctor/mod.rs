@@ -65,7 +65,7 @@ use survey::Survey;
 
 /// Larger stores and snapshots are not hashed: the work would outlast the command.
 const MAX_HASHED_BYTES: u64 = 512 << 20;
-const NO_ENDPOINTS: &str = "the endpoints were not found in time";
+const NO_ENDPOINTS: &str = "the lookup of the cluster's endpoints did not finish in time";
 
 flags! { FLAGS + [ARCHIVE];
     BACKUP_DIR: String = "backup-dir", "directory of the snapshots to check (default: the directory of etcd-backup.service)";

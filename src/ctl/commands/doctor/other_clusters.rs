@@ -40,10 +40,10 @@ pub(super) fn check(service: Option<&LocalService>, survey: &Survey, report: &mu
         let keep = "If this member has keys that you need, keep it running, and add the \
             other members to it with empty data directories.";
         let condition = if others.is_empty() {
-            "Only if you do not need this member's keys, and once the other \
-                members are running"
+            "Only if you do not need the data stored on this member, and once the other \
+             members are running"
         } else {
-            "Only if you want to replace this member's keys with the other members' data"
+            "Only if you want to replace this member's data with the other members' data"
         };
         let finding = Finding::new(Severity::Critical, "other-cluster", summary)
             .evidence([named, cause.to_owned()])
@@ -53,7 +53,8 @@ pub(super) fn check(service: Option<&LocalService>, survey: &Survey, report: &mu
     }
     if has_shrunk.is_none() {
         report.unchecked(format!(
-            "why this cluster lacks {names}: the member's peer port does not report the reason"
+            "why {names} from --initial-cluster cannot be found in the member list: the \
+             local member does not report whether members were removed"
         ));
         report.is_incomplete |= survey.members.len() == 1;
         return;
@@ -67,7 +68,7 @@ pub(super) fn check(service: Option<&LocalService>, survey: &Survey, report: &mu
 
 /// `etcd rejoin` stops and starts only the member of a unit.
 fn with_rejoin(finding: Finding, condition: &str, on: &Installation) -> Finding {
-    let effect = "move this member's data aside; nothing is deleted:";
+    let effect = "move this member's data to a backup directory; nothing is deleted:";
     if on.unit().is_some() {
         return finding.advise(format!("{condition}, {effect}"), &Advice::Rejoin, on);
     }

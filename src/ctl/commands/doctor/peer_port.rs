@@ -19,7 +19,8 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
                 }
                 Some(_) => {}
                 None => report.unchecked(format!(
-                    "whether {name} verifies its peers: the member does not report this"
+                    "whether {name} verifies its peers' certificates: the member does not \
+                     report this"
                 )),
             }
         }

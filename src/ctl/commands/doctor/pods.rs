@@ -24,8 +24,10 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
     for Seen { name, probe, .. } in &seen {
         // One failure may be a busy API server.
         for sample in probe.metrics.all(FAILURES).filter(|sample| sample.value > 1.0) {
-            let evidence =
-                format!("{name} has failed to use this object {} times in a row", sample.value);
+            let evidence = format!(
+                "{name} has failed to use this Kubernetes object {} times in a row",
+                sample.value
+            );
             unusable.entry(sample.label("object")).or_default().push(evidence);
         }
     }
@@ -180,10 +182,10 @@ impl Pods {
                 self.list(),
             )
             .remedy(
-                "If a majority of the volumes is lost, restore the archive, or \
-                recover from one POD. Choose the pod that logs the highest \
-                log-term, and among equals the highest log-index. Writes that \
-                had not reached that pod are lost:",
+                "If a majority of the volumes is lost, restore the backup archive, or \
+                 recover the cluster from one pod. For POD, choose the pod whose log shows \
+                 the highest log-term; in a tie, choose the highest log-index. Writes that \
+                 had not reached that pod are lost:",
                 format!("{patch} -p 'data: {{recover-from: POD}}'"),
             )
     }

@@ -162,7 +162,9 @@ fn absence(survey: &Survey, member: &Member) -> Option<String> {
         Presence::Leaderless => "responds, and has no leader".to_owned(),
         Presence::Waiting => "is running, and is waiting for a quorum".to_owned(),
         Presence::Foreign => {
-            "is running in another cluster, or with data of another lineage".to_owned()
+            "is running in another cluster, or with data that was bootstrapped or \
+             restored separately"
+                .to_owned()
         }
         Presence::Silent => {
             format!("does not respond; its peer URL is {}", member.peer_ur_ls.join(","))

@@ -174,9 +174,12 @@ fn refusal(sample: &Sample) -> Option<String> {
     match sample.name.as_str() {
         "etcd_rs_client_refusals_total" => Some(format!("requests for the reason {reason}")),
         // Load balancers test a port by connecting and closing.
-        "etcd_rs_tls_handshake_failures_total" if !["closed", "io"].contains(&reason) => Some(
-            format!("handshakes on its {} port for the reason {reason}", sample.label("listener")),
-        ),
+        "etcd_rs_tls_handshake_failures_total" if !["closed", "io"].contains(&reason) => {
+            Some(format!(
+                "TLS handshakes on its {} port for the reason {reason}",
+                sample.label("listener")
+            ))
+        }
         "grpc_server_handled_total"
             if sample.label("grpc_service") == "etcdserverpb.KV"
                 && ["PermissionDenied", "Unauthenticated", "ResourceExhausted"].contains(&code) =>
@@ -194,8 +197,8 @@ fn refused_clients(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
         report.checked("refused clients");
         if probe.earlier.is_empty() {
             report.unchecked(format!(
-                "whether {name} is currently rejecting clients: its metrics could be read only \
-                 once"
+                "whether {name} is currently rejecting clients: this check needs two samples \
+                 of the member's metrics, and only one could be read"
             ));
         }
         for sample in probe.metrics.0.iter().filter(|sample| sample.value > 0.0) {
@@ -215,11 +218,14 @@ fn refused_clients(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
         let mut samples =
             seen.iter().flat_map(|it| &it.probe.metrics.0).filter(|it| it.value > 0.0);
         if samples.any(|it| it.label("listener") == "peer" && it.label("reason") == "revoked") {
-            finding = finding.advice("If a retired member is still running, stop it.");
+            finding = finding.advice(
+                "A peer with a revoked certificate has tried to connect. If a retired member \
+                 is still running, stop it.",
+            );
         }
-        let text = "Unless another finding explains the rejections, fix the client, its \
-            role or the limit. The member's log names the clients that exceed a \
-            limit or fail a handshake:";
+        let text = "Unless another finding explains why clients are rejected, fix each client's \
+             settings, role or rate limit. The member's log shows which clients exceed a \
+             limit or fail a TLS handshake:";
         let filter = "grep -E 'request refused|rate limit|rejected connection'";
         report.add(match &survey.pods {
             Some(pods) => finding.remedy(text, format!("{} | {filter}", pods.log("POD"))),
@@ -251,7 +257,10 @@ fn plaintext(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
             open_listeners(probe).map(|kind| format!("{name} has a {kind} port without TLS")),
         );
         if !probe.is_ours() {
-            report.unchecked("ports that a Go etcd listens on and does not advertise");
+            report.unchecked(
+                "whether a member that runs the Go etcd also listens without TLS on ports \
+                 that it does not advertise",
+            );
         }
     }
     report.checked("TLS");
@@ -261,9 +270,9 @@ fn plaintext(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
         let here = survey.here();
         report.add(match survey.pods {
             Some(_) => finding.advice(
-                "You cannot change tls.source in an installed release. \
-                    Install a new release with TLS, and restore the archive \
-                    there. Until then, set networkPolicy.enabled.",
+                "You cannot change tls.source in an installed Helm release. Install a new \
+                 release with TLS, and restore the backup archive into the new release. \
+                 Until then, set networkPolicy.enabled to restrict access.",
             ),
             None if matches!(
                 here.certificates(),

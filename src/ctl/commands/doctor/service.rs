@@ -256,8 +256,13 @@ impl LocalService {
                 }
                 (_, Some(config)) if is_new(&config) => (Vec::new(), Membership::New),
                 (refusals, config) => {
-                    let unusable =
-                        || Membership::Unchecked("the settings must be corrected first".to_owned());
+                    let unusable = || {
+                        Membership::Unchecked(
+                            "the member's configuration is invalid, and must be corrected \
+                             first"
+                                .to_owned(),
+                        )
+                    };
                     (refusals, config.as_ref().and_then(with_only_cas).unwrap_or_else(unusable))
                 }
             },
@@ -271,8 +276,8 @@ impl LocalService {
         if has_lost_it && matches!(membership, Membership::Unchecked(_)) {
             let restore = Advice::RecoverBackup.instruction(&self.installation);
             let error = format!(
-                "this machine was a member, and its store is missing or must not be used; if no \
-                 member has data any more, {restore}"
+                "this machine was a member, but its etcd data is missing or must not be \
+                 used; if no member has data any more, {restore}"
             );
             membership = Membership::Broken(error, Some(Advice::Rejoin));
         }

@@ -17,7 +17,7 @@ pub(super) fn check(facts: &Facts, report: &mut Report) -> bool {
     let survey = &facts.survey;
     let Some((service, found)) = &facts.service else {
         report.unchecked(
-            "the service and its files: run `etcdctl doctor` as root on a member's machine",
+            "the etcd service and its files: run `etcdctl doctor` as root on a member's machine",
         );
         report.add_all(facts.joining.as_ref().map(|(key, on)| unfinished_join(key, false, on)));
         return facts.joining.is_some();
@@ -60,7 +60,10 @@ pub(super) fn check(facts: &Facts, report: &mut Report) -> bool {
         } else if found.unit.is_active() {
             report.checked("this machine's service");
         } else {
-            report.unchecked("this machine's service: a member responds, but systemd does not show that it is etcd.service");
+            report.unchecked(
+                "this machine's service: a member responds, but systemd does not confirm \
+                 that the member runs as etcd.service",
+            );
         }
         return false;
     };
@@ -127,8 +130,8 @@ fn unfinished_join(key: &Path, has_data: bool, on: &Installation) -> Finding {
             on,
         )
         .advice(
-            "If you no longer want this machine to join, delete the files that \
-            have the same suffix as the file above.",
+            "If you no longer want this machine to join, delete the join's temporary \
+             files, whose names have the same suffix as the file shown above.",
         )
 }
 

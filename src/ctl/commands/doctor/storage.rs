@@ -30,9 +30,9 @@ const OUTLIER_FACTOR: f64 = 5.0;
 const OUTLIER_SECONDS: f64 = 0.005;
 /// The mean of fewer syncs says little.
 const MIN_SYNCS: f64 = 20.0;
-const SAVE_SET_ASIDE: &str = "The old stores may hold writes that the cluster has lost. Save what you need \
-    with `etcdutl snapshot save`. Then delete the old stores from set-aside in \
-    the data directory.";
+const SAVE_SET_ASIDE: &str = "The member's old data may hold writes that the cluster has lost. Save what \
+     you need with `etcdutl snapshot save`. Then delete the old data from the \
+     subdirectory `set-aside` of the data directory.";
 const COMPACTED: &str = "etcd_debugging_mvcc_compact_revision";
 
 pub(super) fn check(survey: &Survey, report: &mut Report) {
@@ -54,7 +54,10 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
             report.checked("history");
             report.add_all(history(survey, &usage));
         } else {
-            report.unchecked("the history: the members do not report their last compaction");
+            report.unchecked(
+                "the growth of the MVCC history: the members do not report their last \
+                 compaction",
+            );
         }
         report.add_all(near_quota(survey, &usage));
     }
@@ -110,7 +113,7 @@ fn damaged(survey: &Survey, Seen { name, probe, id, .. }: &Seen<'_>) -> Option<F
     probe.metrics.is_set("etcd_rs_store_damaged").then(|| {
         let summary = format!("A file in the store of {name} is damaged, so some reads may fail.");
         let finding = Finding::new(Severity::Critical, "damaged", summary)
-            .evidence(["the member's log names the file".to_owned()]);
+            .evidence(["the member's log shows which file is damaged".to_owned()]);
         match (survey.members.len(), &survey.pods) {
             (1, None) => finding.advise(
                 "Check the disk, and restore the newest BACKUP:",
@@ -134,10 +137,13 @@ fn repaired(Seen { name, probe, .. }: &Seen<'_>) -> Option<Finding> {
     (kept > 0.0).then(|| {
         let summary = format!("{name} has replaced a damaged store, so its disk may be failing.");
         Finding::new(Severity::Warning, "repaired", summary)
-            .evidence([format!("damaged stores kept in the directory set-aside: {kept}")])
+            .evidence([format!(
+                "damaged copies of the member's data, kept in the subdirectory `set-aside` \
+                 of its data directory: {kept}"
+            )])
             .advice(
-                "Check the disk. Then delete the damaged stores from \
-                    set-aside in the data directory.",
+                "Check the disk. Then delete the damaged data from the subdirectory \
+                 `set-aside` of the data directory.",
             )
     })
 }
@@ -145,9 +151,15 @@ fn repaired(Seen { name, probe, .. }: &Seen<'_>) -> Option<Finding> {
 fn differed(Seen { name, probe, .. }: &Seen<'_>) -> Option<Finding> {
     let kept = probe.metrics.value("etcd_rs_differing_stores_set_aside")?;
     (kept > 0.0).then(|| {
-        let summary = format!("{name} has replaced a store that differed from the cluster.");
+        let summary = format!(
+            "{name} had data that differed from the other members' data, and has replaced \
+             it with a fresh copy."
+        );
         Finding::new(Severity::Warning, "differed", summary)
-            .evidence([format!("old stores kept in the directory set-aside: {kept}")])
+            .evidence([format!(
+                "old copies of the member's data, kept in the subdirectory `set-aside` of \
+                 its data directory: {kept}"
+            )])
             .advice(SAVE_SET_ASIDE)
     })
 }
@@ -156,11 +168,14 @@ fn other_history(Seen { name, probe, .. }: &Seen<'_>) -> Option<Finding> {
     let kept = probe.metrics.value("etcd_rs_foreign_stores_set_aside")?;
     (kept > 0.0).then(|| {
         let summary = format!(
-            "{name} has set aside a store from another lineage, such as its \
-                data from before a recovery."
+            "{name} still keeps old data that does not belong to the current cluster, \
+             such as its data from before a recovery."
         );
         Finding::new(Severity::Note, "other-history", summary)
-            .evidence([format!("old stores kept in the directory set-aside: {kept}")])
+            .evidence([format!(
+                "old copies of the member's data, kept in the subdirectory `set-aside` of \
+                 its data directory: {kept}"
+            )])
             .advice(SAVE_SET_ASIDE)
     })
 }
@@ -331,7 +346,8 @@ fn history(survey: &Survey, usage: &Usage<'_>) -> Option<Finding> {
 /// The Go etcd and earlier releases lack the setting, and do not show it.
 fn near_quota(survey: &Survey, usage: &Usage<'_>) -> Option<Finding> {
     (usage.seen.probe.setting("compact-near-quota") == Some("false")).then(|| {
-        let summary = "If history fills the space quota, writes stop until somebody compacts it.";
+        let summary = "If old revisions fill the space quota, writes stop until you compact the \
+             history.";
         let finding = Finding::new(Severity::Note, "compact-near-quota", summary);
         set(
             survey,
@@ -350,7 +366,10 @@ fn alarms(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     for Seen { probe, id, .. } in seen {
         let Some(status) = &probe.status else { continue };
         if probe.is_before_3_4() {
-            report.unchecked("alarms, which etcd before 3.4 shows only to `etcdctl alarm list`");
+            report.unchecked(
+                "alarms: etcd before 3.4 does not report them in its status; run `etcdctl \
+                 alarm list`",
+            );
             report.is_incomplete = true;
             continue;
         }

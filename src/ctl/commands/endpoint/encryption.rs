@@ -21,11 +21,9 @@ const METRIC: &str = "etcd_rs_encryption_at_rest{master_key_id=\"";
 pub(crate) static COMMAND: Command = Command {
     run: Some(|_, parsed, environment| block_on(encryption(parsed, environment))),
     description: "Prints for each endpoint whether its store is encrypted, and the ID of the \
-                  master key.\n\
-                  After a key change, a member rewrites its store before serving clients, so no \
-                  data in the\n\
-                  store is encrypted with an old key.\n\
-                  Backups and stores that were set aside are not checked.",
+         master key.\nAfter a key change, a member rewrites its store before serving \
+         clients, so no data in the\nstore is encrypted with an old key.\nBackups and \
+         old data in the subdirectory `set-aside` are not checked.",
     example: "endpoint encryption --cluster -w table",
     ..command(
         "endpoint encryption",
@@ -100,6 +98,9 @@ async fn from_metrics(client: &Client) -> Result<String, String> {
     })?;
     let id = page.lines().find_map(|line| Some(line.strip_prefix(METRIC)?.rsplit_once("\"}")?.0));
     Ok(id
-        .ok_or("the server has no encryption at rest: it is a Go etcd or an earlier release")?
+        .ok_or(
+            "the server has no encryption at rest: it is a Go etcd or an earlier release \
+             of etcd in Rust",
+        )?
         .to_owned())
 }

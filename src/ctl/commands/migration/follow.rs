@@ -36,7 +36,7 @@ flags! { FLAGS + [ADVERTISE, INITIAL_CLUSTER, TOKEN, NAME, NEW_WAL_DIR, KEY];
     V2_ENDPOINTS: Vec<String> = "v2-endpoints",
         "HTTP URLs of the members, if different from --endpoints";
     V2_HIDDEN: Vec<String> = "v2-hidden",
-        "paths of all hidden keys and directories of API version 2";
+        "paths of all hidden v2 keys and directories (names that begin with _) to import";
     V2_USER: String = "v2-user", "root:PASSWORD of API version 2, if its authentication is enabled";
 }
 
@@ -166,8 +166,8 @@ impl Report<'_> {
     fn update(&mut self, step: Step) {
         let text = match step {
             Step::FoundV2(counts) => format!(
-                "found {counts}; a freeze does not stop writes of API version 2: stop the v2 \
-                 clients before the freeze"
+                "found {counts}; `etcdctl freeze` does not stop writes of API version 2: \
+                 stop the v2 clients before you run that command"
             ),
             Step::WaitsForV2 => {
                 "waiting for writes of API version 2 to end: stop the v2 clients".to_owned()
@@ -178,8 +178,9 @@ impl Report<'_> {
                 format!("following, at revision {revision} of {newest}")
             }
             Step::Ready { revision } => format!(
-                "the copy matches the old cluster up to revision {revision}: `etcdctl freeze \
-                 --endpoints={}` hands over to the new cluster",
+                "the copy matches the old cluster up to revision {revision}: run `etcdctl \
+                 freeze --endpoints={}` next, which stops writes to the old cluster \
+                 and hands over to the new cluster",
                 self.endpoints.join(",")
             ),
             Step::Completes => {

@@ -38,7 +38,10 @@ async fn freeze(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
     }
     let session = Session::open(&mut parsed.values, environment).await?;
     if parsed.values.get(&FORCE) {
-        eprintln!("the follow processes were not checked");
+        eprintln!(
+            "--force is set, so the `etcdctl follow` processes were not checked for \
+             readiness"
+        );
     } else {
         check_followers(&session, parsed.values.get(&COMMAND_TIMEOUT)).await?;
     }
@@ -51,12 +54,15 @@ async fn freeze(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
 async fn check_followers(session: &Session, limit: Duration) -> Result<(), Failure> {
     let Some(call) = session.within(RollCall::begin(&session.client)).await?.map_err(failed)?
     else {
-        eprintln!("the cluster refuses writes already; the follow processes were not checked");
+        eprintln!(
+            "the cluster refuses writes already; the `etcdctl follow` processes were not checked for \
+             readiness"
+        );
         return Ok(());
     };
     let clusters = call.end(limit).await.map_err(failed)?;
     if clusters.is_empty() {
-        eprintln!("no follow process was found: no new cluster is ready to take over");
+        eprintln!("no `etcdctl follow` process was found: no new cluster is ready to take over");
     }
     clusters.iter().for_each(|followers| eprintln!("{}", describe(followers)));
     if clusters.iter().all(|followers| followers.missing.is_empty()) {
@@ -74,10 +80,14 @@ async fn check_followers(session: &Session, limit: Duration) -> Result<(), Failu
 fn describe(Followers { ready, missing }: &Followers) -> String {
     let count = ready.len();
     let size = ready.len() + missing.len();
-    let text = format!("follow processes that are ready: {count} of {size}");
+    let text = format!("`etcdctl follow` processes that are ready: {count} of {size}");
     if missing.is_empty() {
         return text;
     }
     let numbers: Vec<String> = missing.iter().map(u8::to_string).collect();
-    format!("{text}; not ready: number {} of the new members, sorted by name", numbers.join(", "))
+    format!(
+        "{text}; not ready: number {} of the new members (counting the names in \
+         --initial-cluster in alphabetical order)",
+        numbers.join(", ")
+    )
 }

@@ -213,7 +213,8 @@ impl<'a> Sources<'a> {
         match source.position() {
             Some(position) if position.member == member.id => Some(state),
             Some(_) if is_advertised && state.is_reachable() => Some(State::Down(format!(
-                "{} connects to another member; add this member's own address to --endpoints",
+                "the client URL {} connects to another member than expected; add this \
+                 member's own address to --endpoints",
                 source.url
             ))),
             // An endpoint that has yet to respond may turn out to be any member.

@@ -125,7 +125,8 @@ async fn apply(undo: &Undo, plan: Plan, style: Style) -> Result<(), Failure> {
     let report = move |done| progress.update(|| format!("changed {done} of {all} keys"));
     if let Err(error) = undo::apply(undo, plan.changes, &mut applied, report).await {
         let text = format!(
-            "{error}; at least {} of {} changed: once that is resolved, run the command again for the rest",
+            "{error}; at least {} of {} changed: fix the error, and run the command again \
+             to revert the remaining keys",
             applied.changed,
             keys(all)
         );
@@ -137,14 +138,22 @@ async fn apply(undo: &Undo, plan: Plan, style: Style) -> Result<(), Failure> {
     let text = match (count(Reason::Conflict), count(Reason::TooLarge)) {
         (0, 0) => return Ok(()),
         (0, large) => {
-            format!("left {} alone: raise the server's --max-request-bytes", keys(large))
+            format!(
+                "did not revert {} because of the request size limit: raise the server's \
+                 --max-request-bytes",
+                keys(large)
+            )
         }
         (conflicts, 0) => {
-            format!("left {} alone because of conflicts; --force overwrites them", keys(conflicts))
+            format!(
+                "did not revert {} because of conflicts with later changes or active leases; \
+                 --force overwrites them",
+                keys(conflicts)
+            )
         }
         (conflicts, large) => format!(
-            "left {} alone because of conflicts, which --force overwrites, and {} beyond the server's \
-             --max-request-bytes",
+            "did not revert {} because of conflicts (pass --force to overwrite), and {} \
+             because of the request size limit (raise the server's --max-request-bytes)",
             keys(conflicts),
             keys(large)
         ),

@@ -92,9 +92,9 @@ fn title(prefix: &[u8], plan: &Plan) -> String {
                 format!("Undo of revision {}, the newest deletion for {scope}", revision + 1);
             let Some(later) = plan.undone_by else { return title };
             return format!(
-                "{title}\nThe deletions of revision {later} only revert that revision, so they \
-                 are treated as an earlier undo. To undo those deletions instead, pass \
-                 --to-revision={}.",
+                "{title}\nThe deletions of revision {later} were skipped, because they look \
+                 like the result of an earlier `etcdctl undo`. To undo those deletions \
+                 instead, pass --to-revision={}.",
                 later - 1
             );
         }

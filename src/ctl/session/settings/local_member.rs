@@ -23,7 +23,9 @@ pub(crate) fn config(environment: &Environment) -> Result<Option<Config>, String
         return Ok(None);
     };
     if !installation.has_known_settings() {
-        return Err("etcd.service starts a script, whose flags are unknown".to_owned());
+        return Err("etcd.service starts a script, so etcdctl cannot tell which flags etcd runs \
+             with"
+            .to_owned());
     }
     let loaded = installation.load().map_err(|exit| exit.stderr.trim().to_owned())?;
     Ok(Some(loaded.config))
@@ -71,8 +73,9 @@ fn over_tls(
     check_readable(served)?;
     let chain = certificates_in(served);
     let url = urls.iter().find(|url| chain.first().is_some_and(|own| own.is_for(url.host())));
-    let url =
-        url.ok_or_else(|| format!("{} is valid for none of the client URLs", served.display()))?;
+    let url = url.ok_or_else(|| {
+        format!("the server certificate {} is valid for none of the client URLs", served.display())
+    })?;
     let mut values = vec![(ENDPOINTS.name, url.to_string())];
     let root = Some(Layout::of(files::parent(served)).root());
     let cas = [&root, &tls.trusted_ca_file, &config.peer_tls.trusted_ca_file, &tls.cert_file];
@@ -105,9 +108,9 @@ fn client_pair(config: &Config) -> Result<Files, String> {
             && (port.allowed_cn.is_empty() || port.allowed_cn.contains(&leaf.common_name))
             && (hosts.is_empty() || hosts.iter().any(|host| leaf.is_for(host)))
     };
-    let mut why =
-        "the member demands a client certificate, and accepts none of its own certificates"
-            .to_owned();
+    let mut why = "the member demands a client certificate, but would accept none of the \
+         certificates in its own configuration from etcdctl"
+        .to_owned();
     for pair in admin.into_iter().chain(own.flatten()) {
         let chain = certificates_in(&pair.certificate);
         if chain.first().is_some_and(is_allowed) && trusted.is_none_or(|ca| has_signed(ca, &chain))

@@ -132,8 +132,10 @@ fn connection_defaults(
         },
         Err(why) => why,
     };
-    let message =
-        format!("the settings of etcd.service are not used; if no member responds, {REMEDY}");
+    let message = format!(
+        "cannot take the endpoints and TLS files from etcd.service; if no member \
+             responds, {REMEDY}"
+    );
     log("warn", &[("msg", &message), ("error", &why)]);
     Ok(usual)
 }

@@ -111,7 +111,7 @@ async fn a_member_that_has_stopped_for_other_data() {
     operator.finds("members-differ", "differs from 1 of the others");
     cluster.members[2].by.clear();
     cluster.launch_with(2, &["--auto-rejoin"]);
-    operator.finds("differed", "m2 has replaced a store");
+    operator.finds("differed", "m2 had data that differed");
     operator.loses(&["members-differ", "data-differs"]);
 }
 
@@ -164,7 +164,7 @@ async fn a_member_that_cannot_be_checked_and_one_that_is_corrupt() {
             && report["members_may_fail"].is_null()
             && report["not_checked"]
                 .to_string()
-                .contains("m1, which the other members reach but etcdctl does not")
+                .contains("m1: the other members can reach this member, but etcdctl cannot")
     });
     let endpoints = [0, 1].map(|member| cluster.members[member].client_url());
     operator.set("ETCDCTL_ENDPOINTS", &endpoints.join(","));

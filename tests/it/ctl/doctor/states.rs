@@ -80,7 +80,7 @@ async fn a_member_with_another_history_does_not_count() {
     cluster.launch_with(0, &["--force-new-cluster"]);
     cluster.wait_ready(0).await;
     let report = Operator::of(&cluster, 1).until("the other history", |report| {
-        finding(report, "member-foreign", "m0 is running with data of another lineage").is_some()
+        finding(report, "member-foreign", "m0 is running with data from a cluster that").is_some()
             && report["summary"].to_string().contains("2 of 3")
     });
     assert_eq!(kinds(&finding(&report, "member-foreign", "").unwrap()), ["rejoin"]);

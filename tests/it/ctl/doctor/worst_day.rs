@@ -56,7 +56,7 @@ async fn the_last_survivor_has_rebooted() {
     wiped.set("ETCDCTL_COMMAND_TIMEOUT", "3s");
     let data = cluster.members[1].data();
     fs::rename(&data, data.with_extension("away")).unwrap();
-    wiped.finds("service", "its store is missing");
+    wiped.finds("service", "its etcd data is missing");
     fs::rename(data.with_extension("away"), &data).unwrap();
     drop(gone);
 
@@ -72,7 +72,7 @@ async fn the_last_survivor_has_rebooted() {
     Operator::beside(&cluster, 1).succeed("etcd rejoin");
     cluster.restart(1).await;
     let report = operator.loses(&["force-new-cluster", "no-quorum", "member-down", "service"]);
-    assert!(finding(&report, "other-history", "m1 has set aside").is_some());
+    assert!(finding(&report, "other-history", "m1 still keeps old data").is_some());
     for member in &cluster.members[..2] {
         fs::remove_dir_all(member.data().join("set-aside")).unwrap();
     }
