@@ -111,7 +111,11 @@ async fn take_step(
     let attempt = async {
         let history = backend.node.lineage().history.id();
         if (request.cluster, request.history) != (backend.cluster.0, history) {
-            return Err(refusal("this member has a different cluster ID or lineage", false));
+            return Err(refusal(
+                "the request is for a different cluster, or for this cluster before or after a \
+                 restore or recovery",
+                false,
+            ));
         }
         if !is_verified {
             check_unverified(backend, &change).await?;

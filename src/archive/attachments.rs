@@ -44,8 +44,9 @@ pub async fn newest(
     let object = name.path();
     let damaged = |why: String| ArchiveError::Damaged { object: object.clone(), why };
     let sealed = store.get(&object).await?;
-    let sealed = sealed
-        .ok_or_else(|| damaged("the object was deleted before it could be read".to_owned()))?;
+    let sealed = sealed.ok_or_else(|| {
+        damaged("the object was deleted from the archive before it could be read".to_owned())
+    })?;
     let json = unseal(&object, &sealed, identities)?;
     Ok(Newest {
         attachments: serde_json::from_slice(&json).map_err(|error| damaged(error.to_string()))?,

@@ -19,7 +19,11 @@ pub(super) fn decode(
     if segment.timeline != timeline.to_string()
         || found != (name.folder.run, name.sequence, name.after, name.last)
     {
-        return Err("the object was written under another name".to_owned());
+        return Err(
+            "the archive object's name does not match its contents, so the object was renamed or \
+             copied"
+                .to_owned(),
+        );
     }
     let mut reached = name.after;
     for record in &segment.records {

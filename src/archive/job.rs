@@ -200,8 +200,9 @@ impl Segments<'_> {
         self.job.check_stop()?;
         let object = name.path(self.timeline);
         let damaged = |why| ArchiveError::Damaged { object: object.clone(), why };
-        let sealed = sealed
-            .ok_or_else(|| damaged("the object was deleted before it could be read".to_owned()))?;
+        let sealed = sealed.ok_or_else(|| {
+            damaged("the object was deleted from the archive before it could be read".to_owned())
+        })?;
         let bytes = unseal(&object, &sealed, &self.job.source.identities)?;
         decode(self.timeline, name, bytes.into()).map_err(damaged)
     }

@@ -60,7 +60,7 @@ pub async fn search(
                 let gap = archived.filter(|end| *end < from.revision && from.time >= query.since);
                 searched.skipped.extend(gap.map(|end| {
                     format!(
-                        "{}, since no agent has recorded those changes",
+                        "{}, since no archive agent has recorded those changes",
                         missing(end, from.revision)
                     )
                 }));

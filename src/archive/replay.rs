@@ -179,7 +179,11 @@ impl<'a> Replay<'a> {
         } else if self.at.main == self.base.revision {
             self.base_records = None;
         } else {
-            return Err(damaged(format!("the object is a snapshot of revision {}", self.at.main)));
+            return Err(damaged(format!(
+                "the archive object is a snapshot of revision {}, which does not match the \
+                 object's name",
+                self.at.main
+            )));
         }
         Ok(record)
     }
@@ -194,8 +198,8 @@ impl<'a> Replay<'a> {
                 self.known = reached;
             }
             Err(error @ ArchiveError::Damaged { .. }) if is_complete => {
-                let lost =
-                    "the last changes to leases and users before the next revision may be missing";
+                let lost = "changes to leases and users that were made just after the restored revision \
+                     may be missing";
                 self.job.report(Step::Warning(format!("{error}; {lost}")));
                 return Ok(false);
             }

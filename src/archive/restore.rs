@@ -104,7 +104,10 @@ pub(super) fn fill(
     job.report(Step::Found(point.clone()));
     let count = catalog.timelines.len();
     let others = (job.source.timeline.is_none() && count > 1).then(|| {
-        format!("the selected timeline is one of {count} timelines: see `etcdctl archive list`")
+        format!(
+            "the archive has {count} timelines (separate sequences of changes), and this restore \
+             uses only one: see `etcdctl archive list`"
+        )
     });
     let warnings = point.warning.iter().chain(&catalog.damage).chain(&others);
     warnings.for_each(|warning| job.report(Step::Warning(warning.clone())));

@@ -45,7 +45,11 @@ pub(super) fn unseal(
         .read_to_end(&mut plain)
         .map_err(|error| DecryptError::damaged(name, &error))?;
     if plain.len() as u64 > limit {
-        let why = format!("the object's {stored} bytes expand to more than {} MiB", limit >> 20);
+        let why = format!(
+            "the archive object's {stored} bytes expand to more than {} MiB when decompressed, \
+             which exceeds the limit",
+            limit >> 20
+        );
         return Err(ArchiveError::Damaged { object: name.to_owned(), why });
     }
     Ok(plain)

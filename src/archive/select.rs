@@ -21,12 +21,14 @@ impl Catalog {
         let named: Vec<&Timeline> = all.iter().copied().filter(is_named).collect();
         match named.len() {
             0 => Err(refusal(format!(
-                "there is no timeline {prefix:?}; the archive has these timelines:{}",
+                "there is no timeline {prefix:?}; the archive has these timelines (unbroken \
+                 sequences of changes):{}",
                 describe(&all)
             ))),
             1 => Ok(named),
             _ => Err(refusal(format!(
-                "several timelines begin with {prefix:?}: pass a longer prefix to --timeline:{}",
+                "several timeline IDs in the archive begin with {prefix:?}: pass more of the ID \
+                 to --timeline:{}",
                 describe(&named)
             ))),
         }
@@ -45,15 +47,17 @@ impl Catalog {
         match (target, newest, found.as_slice()) {
             (Target::Newest, Some(newest), _) if self.has_rival(newest, &named) => {
                 Err(refusal(format!(
-                    "the cluster was restored or lost its data, so the newest timeline may not \
-                     hold the data that you want: choose with --timeline:{}",
+                    "the cluster was restored or lost its data, so the archive has several \
+                     sequences of changes (timelines), and the newest may not hold the data that \
+                     you want: choose with --timeline:{}",
                     describe(&named)
                 )))
             }
             (Target::Newest, Some(timeline), _) | (_, _, &[timeline]) => Ok(timeline),
             (_, _, []) => Err(outside(&named, target)),
             _ => Err(refusal(format!(
-                "{} is in several timelines, whose histories may differ: choose one with --timeline:{}",
+                "{} is in several timelines (separate sequences of archived changes), whose data \
+                 may differ: choose one with --timeline:{}",
                 name(target),
                 describe(&found)
             ))),
@@ -103,8 +107,8 @@ impl Timeline {
                 describe(&[self])
             )),
             _ if spans.is_empty() => refusal(format!(
-                "timeline {id} has no snapshot: wait for the agent's first snapshot, or choose \
-                 another timeline of `etcdctl archive list` with --timeline"
+                "timeline {id} has no snapshot to restore from: wait for the archive agent's \
+                 first snapshot, or pass --timeline with another ID from `etcdctl archive list`"
             )),
             _ => outside(&[self], target),
         }
@@ -142,7 +146,9 @@ impl Span {
 fn outside(timelines: &[&Timeline], target: Target) -> ArchiveError {
     let spans = timelines.iter().flat_map(|it| it.spans().into_iter().map(|span| (it.id, span)));
     let nearest = match spans.min_by_key(|(_, span)| span.distance(target)) {
-        Some((id, span)) => format!("the nearest restorable range has {span} in timeline {id}"),
+        Some((id, span)) => {
+            format!("the nearest range that can be restored is {span} in timeline {id}")
+        }
         None => "the archive has no snapshot yet".to_owned(),
     };
     refusal(format!("{} is not in the archive: {nearest}", name(target)))

@@ -145,8 +145,8 @@ impl Settings {
                 .to_owned()
         } else {
             format!(
-                "--encrypt-to lacks a key of the archive, or has a key that was replaced: give \
-                 this agent the archive's {} public keys, or change the keys with `etcdctl \
+                "--encrypt-to does not match the public keys that the archive is encrypted to: \
+                 give this agent the archive's {} public keys, or change the keys with `etcdctl \
                  archive configure --encrypt-to`",
                 self.keys.len()
             )

@@ -305,7 +305,7 @@ fn a_revision_in_two_timelines_needs_a_name_even_if_one_has_a_gap_there() {
     let error = catalog.select(None, target).unwrap_err().to_string();
     assert!(error.contains("several timelines") && error.contains(&name), "{error}");
     let error = catalog.select(Some("1970"), target).unwrap_err().to_string();
-    assert!(error.contains("a longer prefix"), "{error}");
+    assert!(error.contains("more of the ID"), "{error}");
 
     let named = catalog.select(Some(&name[..20]), target).unwrap();
     assert!(named.chains_to(target).next().is_none());
@@ -317,7 +317,8 @@ fn a_revision_in_two_timelines_needs_a_name_even_if_one_has_a_gap_there() {
     assert_eq!(catalog.select(None, Target::Time(Time(50))).unwrap().id.began, Time(0));
     let error = catalog.select(None, Target::Time(Time(190))).unwrap_err().to_string();
     assert!(
-        error.contains("nearest restorable range has revisions 2 to 5") && error.contains(&name),
+        error.contains("nearest range that can be restored is revisions 2 to 5")
+            && error.contains(&name),
         "{error}"
     );
 }

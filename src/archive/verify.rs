@@ -81,7 +81,10 @@ pub async fn verify(
                 verifier.fail(&timeline.refusal(Target::Newest));
             } else {
                 let id = timeline.id;
-                job.report(Step::Warning(format!("timeline {id} has no snapshot and is skipped")));
+                job.report(Step::Warning(format!(
+                    "skipping the archived changes of timeline {id}, which has no snapshot to \
+                     restore from"
+                )));
             }
         }
         verifier.attachments()?;
@@ -111,7 +114,8 @@ impl Verifier<'_> {
             Ok(None) => {}
             Ok(Some(warning)) => job.report(Step::Warning(warning)),
             Err(error @ ArchiveError::Damaged { .. }) => self.fail(&format!(
-                "{error}; delete this object, and a running agent replaces it within three minutes"
+                "{error}; delete this object from the archive, and a running archive agent \
+                 replaces it within three minutes"
             )),
             Err(error) => return Err(error),
         }
@@ -164,8 +168,15 @@ impl Verifier<'_> {
                 self.verified.snapshots += 1;
                 self.verified.hashes += equal.len();
                 let hashes = match equal.iter().max() {
-                    Some(newest) => format!("hashes are equal up to revision {newest}"),
-                    None => "no hash was recorded to compare with".to_owned(),
+                    Some(newest) => format!(
+                        "the restored data's and the cluster's hashes are equal up to revision \
+                         {newest}"
+                    ),
+                    None => {
+                        "the restored data was not compared with the cluster, because no hash was \
+                         recorded in the archive"
+                            .to_owned()
+                    }
                 };
                 let text =
                     format!("timeline {id}: restored revisions {base} to {revision}; {hashes}");

@@ -31,7 +31,7 @@ struct LogFile {
 /// Opens the file for appending, and finds where its chain ends.
 pub(super) fn open(path: &Path, rotation: &str) -> io::Result<(Box<dyn Output>, Tail)> {
     if path.metadata().is_ok_and(|found| !found.is_file()) {
-        return Err(io::Error::other("it is not a regular file"));
+        return Err(io::Error::other("the audit log path is not a regular file"));
     }
     let rotation = Rotation::parse(rotation).map_err(io::Error::other)?;
     let file = Rotating::open(path, &rotation)?;
@@ -86,7 +86,9 @@ fn end_of(path: &Path) -> io::Result<End> {
                 found.tail.torn_bytes += tail.torn_bytes - u64::from(is_torn);
             }
         }
-        Err(error) => tracing::warn!(%error, "starting a new hash chain in the audit log"),
+        Err(error) => {
+            tracing::warn!(%error, "cannot read the previous audit log file; starting a new hash chain in the audit log")
+        }
     }
     Ok(found)
 }

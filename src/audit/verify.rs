@@ -165,7 +165,7 @@ impl Verifier {
             Some(_) => self.report.torn_writes += 1,
             None if event.torn_bytes > 0 && self.last.is_some() && !was_torn => {
                 return Err(format!(
-                    "{} bytes that matched no hash were removed before {}",
+                    "{} bytes of incompletely written audit log lines were removed before {}",
                     event.torn_bytes,
                     position()
                 ));
@@ -228,9 +228,9 @@ impl Verifier {
         }
         if self.is_unexplained {
             return Err(format!(
-                "the anchor is {}, but proves nothing about the lines before its chain began at \
-                 seq 1: give the last hash of the previous chain as an anchor too, or check each \
-                 chain separately",
+                "the hash given with --anchor matches {}, but proves nothing about the lines \
+                 before the hash chain restarted at seq 1: also pass the last hash of the \
+                 previous chain, or check each chain separately",
                 position()
             ));
         }

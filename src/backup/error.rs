@@ -77,7 +77,7 @@ pub enum BackupError {
          newer release of etcd in Rust"
     )]
     Unknown { what: String },
-    #[error("the new data directory refused a write: {0}")]
+    #[error("cannot write the imported data to the new data directory: {0}")]
     Refused(ApplyError),
     #[error(
         "{one} and {other} belong to different clusters: specify directories of the same cluster"

@@ -204,7 +204,9 @@ fn verify(new: &NewDataDir) -> Result<(), Box<dyn std::error::Error>> {
     let (_wal, log) = Wal::open(&new.wal(), options)?;
     // WAL indexes start at zero; the state's applied index starts at one.
     if log.purged.is_some_and(|purged| purged.index >= applied) {
-        return Err("the member has purged WAL entries that the copied state still needs".into());
+        return Err(
+            "the member purged WAL entries during the copy, so the copy is incomplete".into()
+        );
     }
     Ok(())
 }

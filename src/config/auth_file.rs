@@ -69,7 +69,10 @@ fn permissions(
     for item in list(node)? {
         let next = permission(item, lines, warnings)?;
         if !seen.insert(keys(&next)) {
-            return Err(at(item.line, "the role lists these keys twice; keep one permission"));
+            return Err(at(
+                item.line,
+                "the role has two permissions for the same key or range; keep one permission",
+            ));
         }
         all.push(next);
     }

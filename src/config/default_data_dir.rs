@@ -51,7 +51,9 @@ pub(super) fn choose(
         if found.len() > 1 {
             let found = listed(&found);
             let used = default.display();
-            warnings.push(format!("{found} each hold data, and {used} is used: {REMEDY}"));
+            warnings.push(format!(
+                "the directories {found} each hold data, and {used} is used: {REMEDY}"
+            ));
         }
         candidates = vec![&default];
     }

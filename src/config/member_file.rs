@@ -70,7 +70,8 @@ pub(super) fn keep_data_dir(stack: &mut Stack, directory: &Path) -> Option<Strin
         return None;
     }
     let recorded = recorded.display().to_string();
-    let note = format!("'data-dir' was empty; using {recorded}, which {path} records");
+    let note =
+        format!("'data-dir' was empty; using {recorded}, the data directory recorded in {path}");
     Member::DATA_DIR.derive(stack, recorded, "--member-file");
     Some(note)
 }

@@ -97,7 +97,10 @@ impl Members {
                 return;
             };
             let error = ended.err().map(|status| status.message().to_owned());
-            tracing::warn!(error = error, "the proxy is not registered; trying again");
+            tracing::warn!(
+                error = error,
+                "the proxy's address is not registered under --resolver-prefix; trying again"
+            );
             stop.sleep(PAUSE).await;
         }
     }

@@ -85,13 +85,14 @@ pub(super) fn log(towards_clients: Option<&Tls>, towards_members: Option<&Tls>) 
     match towards_clients.filter(|tls| tls.verifies_callers()).map(|tls| &tls.crl_file) {
         Some(Some(path)) if Layout::around(path).issuer().is_file() => tracing::info!(
             "client-crl-file" = %path.display(),
-            "rejecting the clients in this revocation list, and updating the list from the \
-             certificate issuers"
+            "the proxy rejects the client certificates in --client-crl-file, and updates that \
+             file automatically from the certificate issuers"
         ),
         Some(Some(path)) => tracing::info!(
             "client-crl-file" = %path.display(),
-            "rejecting the clients in this revocation list; there is no issuer.json beside the \
-             list, so replace the file after each revocation, unless a member updates the file"
+            "the proxy rejects the client certificates in --client-crl-file, but cannot update \
+             that file, because its directory has no issuer.json; replace the file after each \
+             revocation, unless a member updates the file"
         ),
         Some(None) => tracing::warn!(
             "this proxy has no revocation list, so it serves revoked clients; specify a current \

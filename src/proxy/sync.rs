@@ -40,7 +40,7 @@ pub(super) async fn follow_members(upstream: Arc<Upstream>, interval: Duration) 
         match upstream.set_endpoints(endpoints.clone()) {
             Ok(()) => tracing::info!(?endpoints, "the members of the cluster have changed"),
             Err(error) => {
-                tracing::warn!(%error, ?endpoints, "cannot use the addresses of the members")
+                tracing::warn!(%error, ?endpoints, "cannot update the proxy's endpoints to the members' client URLs")
             }
         }
     }

@@ -217,7 +217,7 @@ pub fn request_never_ends(timeout: Duration) -> Status {
 pub fn request_too_slow() -> Status {
     let status = Status::deadline_exceeded(
         "etcdserver: the client sent less than 64 KiB/s for 10 s while other clients were waiting \
-         for request memory",
+         for the memory that its request occupied",
     );
     refused(Refusal::SlowRequest, status)
 }
@@ -245,7 +245,8 @@ pub fn watch_response_too_large(limit: usize) -> Status {
 /// Clients resume their watchers after this code, and then learn of the compaction.
 pub fn watch_interrupted() -> Status {
     Status::unavailable(
-        "etcdserver: a large revision was compacted or became unreadable while it was being sent",
+        "etcdserver: the watch was interrupted, because a large revision was compacted or became \
+         unreadable while its events were being sent",
     )
 }
 

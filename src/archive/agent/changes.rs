@@ -91,9 +91,9 @@ impl Changes<'_> {
                 }
                 End::SpoolFull => {
                     monitor.warn(
-                        "the upload spool is full: the agent pauses until the archive accepts \
-                         uploads; if the cluster compacts during the pause, the archive will \
-                         have a gap",
+                        "the buffer of changes waiting for upload is full: the archive agent \
+                         pauses until the archive accepts uploads; if the cluster compacts during \
+                         the pause, the archive will have a gap",
                     );
                     uploads.drained().await;
                 }

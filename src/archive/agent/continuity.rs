@@ -30,14 +30,17 @@ pub(super) enum Divergence {
         "the cluster was restored or has lost its data: its Raft term went from {from} to {to}"
     )]
     Term { from: u64, to: u64 },
-    #[error("the cluster was restored or has lost its data: it is at revision {0}")]
+    #[error(
+        "the cluster was restored or has lost its data: it is at revision {0}, which is behind \
+         the archive"
+    )]
     Behind(i64),
     #[error(
         "a compaction at revision {0} removed changes that were not archived yet, which leaves a \
-         gap"
+         gap in the archive"
     )]
     Overtaken(i64),
-    #[error("the cluster did not send revision {0}, which leaves a gap")]
+    #[error("the cluster did not send revision {0}, which leaves a gap in the archive")]
     Missing(i64),
     #[error(
         "the revisions up to {0} differ from the archived revisions: the cluster was restored, \
@@ -46,9 +49,12 @@ pub(super) enum Divergence {
     Differs(i64),
     #[error("--encrypt-to has changed")]
     Recipients,
-    #[error("the timeline contains no change that proves it belongs to this cluster")]
+    #[error(
+        "the archive has no recorded change to compare with the cluster, so the archive agent \
+         cannot confirm that this is the same cluster"
+    )]
     Unproven,
-    #[error("the timeline's timestamps are {0} s ahead of this machine's clock")]
+    #[error("the archive's latest timestamps are {0} s ahead of this machine's clock")]
     AheadOfClock(u64),
 }
 

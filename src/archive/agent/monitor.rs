@@ -158,11 +158,15 @@ impl Monitor {
         Self {
             report: Box::new(report),
             registry: registry.clone(),
-            active: gauge("etcd_rs_archive_active", "1 if this agent writes the archive, else 0."),
+            active: gauge(
+                "etcd_rs_archive_active",
+                "1 if this archive agent is the active agent, which writes to the archive; \
+                 otherwise 0.",
+            ),
             timelines: registry.counter(
                 "etcd_rs_archive_timelines_started_total",
-                "Timelines that this agent started because the previous timeline could not be \
-                 continued.",
+                "Number of times that this archive agent could not continue the archived sequence \
+                 of changes, and started a new sequence (timeline).",
             ),
             received: gauge(
                 "etcd_rs_archive_received_revision",
@@ -180,8 +184,8 @@ impl Monitor {
             ),
             last_snapshot: gauge(
                 "etcd_rs_archive_last_snapshot_timestamp_seconds",
-                "The time of the timeline's newest snapshot; 0 if there is no snapshot or this \
-                 agent is on standby.",
+                "Unix time of the newest snapshot in the current backup; 0 if there is no \
+                 snapshot or another archive agent is active.",
             ),
             spool: gauge(
                 "etcd_rs_archive_spool_bytes",
@@ -190,7 +194,8 @@ impl Monitor {
             failures,
             is_restorable: gauge(
                 "etcd_rs_archive_restorable",
-                "1 if the changes that reach the archive can be restored, else 0.",
+                "1 if the archive has a snapshot and all later changes, so that newly archived \
+                 changes can be restored; otherwise 0.",
             ),
             is_healthy: gauge(
                 "etcd_rs_archive_healthy",

@@ -141,8 +141,8 @@ impl Snapshots<'_> {
                     let id = self.timeline.id;
                     let revision = newest.revision;
                     monitor.warn(&format!(
-                        "timeline {id} has lost its snapshot of revision {revision}; taking a \
-                         new one"
+                        "the snapshot of revision {revision} is missing from the archive \
+                         (timeline {id}); taking a new snapshot"
                     ));
                     return Some(older);
                 }
@@ -161,11 +161,17 @@ impl Snapshots<'_> {
         let obstacle = match catalog::recent(store, id, written).await?.spans().pop() {
             Some(Span { from, gap: None, .. }) => return Ok(Some(from)),
             Some(Span { gap: Some(gap), .. }) => {
-                monitor.warn(&format!("gap in timeline {id}: {gap}; taking a new snapshot"));
+                monitor.warn(&format!(
+                    "the archived changes have a gap in timeline {id}: {gap}; taking a new \
+                     snapshot"
+                ));
                 Some(gap)
             }
             None => {
-                monitor.warn(&format!("timeline {id} has no snapshot; taking a new one"));
+                monitor.warn(&format!(
+                    "the archive has no snapshot to restore from (timeline {id}); taking a new \
+                     snapshot"
+                ));
                 None
             }
         };
@@ -226,7 +232,8 @@ impl Snapshots<'_> {
         .await?;
         if !timeline.accepts(&header, sent) || revision < timeline.start {
             let status = Box::new(Status::aborted(
-                "the snapshot belongs to a different cluster lineage than the archive",
+                "the snapshot does not match the archived changes: the cluster may have been \
+                 restored or replaced",
             ));
             return Err(BackupError::Rpc { what: "use the snapshot", status }.into());
         }

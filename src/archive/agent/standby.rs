@@ -63,20 +63,26 @@ impl<'a> Standby<'a> {
         let previous = std::mem::replace(&mut self.previous, active.clone());
         if (previous.process, &previous.timeline) != (active.process, &active.timeline) {
             if previous.process != active.process {
-                monitor.info(&format!("stands by: the agent {:?} is active", active.agent));
+                monitor.info(&format!(
+                    "this archive agent stands by: the agent {:?} is active",
+                    active.agent
+                ));
             }
             self.expected = None;
             self.is_ahead = false;
             self.compared = None;
         }
         let why = if active.cluster != header.cluster_id {
-            Some(format!("that cluster's ID is {:x}, not {:x}", active.cluster, header.cluster_id))
+            Some(format!(
+                "the archived cluster's ID is {:x}, not {:x}",
+                active.cluster, header.cluster_id
+            ))
         } else if self.is_ahead(header, active)
             || (previous.process == active.process && previous.seen > header.revision)
         {
             Some(format!("it is at revision {}, not {}", active.seen, header.revision))
         } else if self.has_other_history(active).await {
-            Some("that cluster has the same ID, but a different lineage".to_owned())
+            Some("both clusters have the same ID, but their data differs".to_owned())
         } else {
             None
         };

@@ -82,7 +82,9 @@ impl Directory {
             files::check_not_preempted(root)?;
             if name != FORMAT && !root.join(FORMAT).try_exists()? {
                 return Err(
-                    "the archive's file `format` is gone: is its file system mounted?".into()
+                    "the file named `format` is gone from the archive directory: is its file \
+                     system mounted?"
+                        .into(),
                 );
             }
             client_of(root)

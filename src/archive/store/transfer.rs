@@ -70,7 +70,10 @@ impl Store {
         let reading = async move {
             let read = futures::stream::iter(sources).map(|(source, bytes)| async move {
                 let found = self.get(source).await?.filter(|found| found.len() as u64 == *bytes);
-                let why = "the object changed while segments were being merged".to_owned();
+                let why =
+                    "the archive object changed while the archive agent was merging it into a \
+                     larger object"
+                        .to_owned();
                 found.ok_or_else(|| ArchiveError::Damaged { object: source.clone(), why })
             });
             let mut read = read.buffered(CONCURRENT_READS);

@@ -19,8 +19,8 @@ pub(super) fn check(rules: &[Rule]) -> Result<Vec<YamlError>, YamlError> {
             return Err(error(rule.line, text));
         } else if let Some(earlier) = hidden_by.filter(|_| rule.record || !is_general) {
             let text = format!(
-                "this rule, or an item of its lists, is never reached: the rule in line {} \
-                 decides first; move this rule above that line",
+                "all or part of this audit rule is never reached: the rule in line {} decides \
+                 first; move this rule above that line",
                 earlier.line
             );
             if rule.record && !earlier.record {

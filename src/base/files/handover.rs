@@ -85,7 +85,9 @@ impl Handover {
         let is_closed = above.uid() == 0 && above.mode() & 0o022 == 0;
         let is_linkable = !are_hard_links_protected() || found.mode() & 0o022 != 0;
         if found.nlink() > 1 || (is_linkable && !is_closed) {
-            return Err(io::Error::other(format!("{name:?} may be a link to another file")));
+            return Err(io::Error::other(format!(
+                "{name:?} may be a link to another file, so its owner cannot be changed safely"
+            )));
         }
         if !found.is_file() || (!is_closed && may_be_secret(&file)?) {
             return Err(foreign(name));
@@ -130,7 +132,7 @@ impl Handover {
 }
 
 fn foreign(name: &str) -> io::Error {
-    io::Error::other(format!("{name:?} is not part of a store"))
+    io::Error::other(format!("{name:?} is not part of an etcd data directory"))
 }
 
 /// The user can give any name to a key or a token that root keeps in that user's directory. Each has

@@ -90,8 +90,8 @@ fn warning(setting: Option<u64>, used: Limit, available: Limit) -> Option<String
     let size = exact_byte_size(used.bytes);
     if setting.is_some_and(|bytes| bytes != used.bytes) {
         Some(format!(
-            "--memory-limit changes nothing: this process is already sized for {size}; set the \
-             limit on the first member that the process starts"
+            "--memory-limit changes nothing: all members in this process share one limit, which \
+             is already {size}; set the limit on the first member that the process starts"
         ))
     } else if used.bytes < MIN_LIMIT {
         Some(format!(

@@ -103,7 +103,9 @@ impl TryFrom<String> for Lineage {
     type Error = &'static str;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        Self::parse(&text).ok_or("expected a lineage ID and member incarnations")
+        Self::parse(&text).ok_or(
+            "invalid cluster identity: expected a hexadecimal ID, followed by MEMBER=ID pairs",
+        )
     }
 }
 

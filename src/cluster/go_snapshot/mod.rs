@@ -30,7 +30,7 @@ pub enum ExportError {
     #[error(transparent)]
     State(#[from] StateError),
     /// The stored membership or log ID cannot be decoded.
-    #[error("the cluster's membership cannot be read from the state: {0}")]
+    #[error("the cluster's membership cannot be read from this member's database: {0}")]
     Consensus(io::Error),
     #[error("the snapshot was cancelled")]
     Unwanted,

@@ -162,8 +162,8 @@ impl DiskWatch {
                 tracing::warn!(
                     took = ?took,
                     "election-timeout" = ?parts.election,
-                    "the disk is slower than the election timeout: a leader would lose its \
-                     leadership"
+                    "the disk is slower than the election timeout: such slow WAL syncs can cause \
+                     leader elections"
                 );
             }
             *slow = Some(Slow { took, until: now + REMEMBERED });
@@ -201,7 +201,7 @@ impl Metrics {
             ),
             episodes: registry.counter(
                 "etcd_rs_disk_slow_total",
-                "How often the disk became slower than the election timeout.",
+                "Number of periods in which WAL syncs took longer than the election timeout.",
             ),
         }
     }

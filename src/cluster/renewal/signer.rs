@@ -121,8 +121,8 @@ impl Renewal<'_> {
     fn obstacle(&self, reason: &Reason) -> Option<&'static str> {
         match (self.signer, reason) {
             (Signer::Local { .. }, Reason::Revoked) if !self.force => Some(
-                "--force issues a new certificate with a new key; use --force only if the holder \
-                 of the revoked certificate should regain access",
+                "--force issues a new certificate with a new key; use --force only if the user or \
+                 machine with the revoked certificate should regain access",
             ),
             (Signer::Remote { .. }, Reason::Revoked | Reason::OtherKey) => Some(
                 "run `etcd cert token create` on a machine that has the CA keys, and then `etcd \

@@ -76,8 +76,8 @@ pub fn keep_member_file(config: &Config, identity: Identity, node: &Node, superv
                 tracing::warn!(
                     "member-file" = %path.display(),
                     %error,
-                    "failed to write the member file; if the data directory is lost, this machine \
-                     may not know that it has been a member"
+                    "failed to write the member file (--member-file); if the data directory is \
+                     lost, etcd may bootstrap a new cluster instead of detecting the loss"
                 );
                 failed = Some(current);
             }

@@ -138,7 +138,9 @@ fn missing(
             Some(Program::Prepared(theirs)) if theirs.index > own.index => {
                 return Err(StaleMembers(voter.id));
             }
-            Some(Program::Prepared(_)) => other("the member has an older list of members"),
+            Some(Program::Prepared(_)) => {
+                other("the peer has an older list of members than this member")
+            }
             Some(Program::Go) => missing.go.push(describe(voter)),
             Some(Program::Unknown(reason)) => other(reason),
             None => {}
@@ -163,7 +165,7 @@ async fn program_of(member: &Member, own: &Prepared, dialer: Dialer<'_>) -> Prog
         }
         reason = match probe::get::<Standing>(&url, STANDING_PATH, dialer, TIMEOUT).await {
             Ok(it) if (it.cluster, it.member) != (own.cluster, member.id.0) => {
-                "a different member responds at the member's address".to_owned()
+                "the peer URL responds with an unexpected member ID or cluster ID".to_owned()
             }
             Ok(it) if it.lineage.history == History::Blank => "its store is empty".to_owned(),
             Ok(Standing { has_quorum, .. }) => return Program::Running { has_quorum },

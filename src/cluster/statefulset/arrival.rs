@@ -168,7 +168,10 @@ impl Pod {
             if let Ok(Some(Recovery::Survivor(name))) =
                 Record::read(self).await.map(|it| it.recovery())
             {
-                return format!("a recovery from {name} is requested, so this pod is restarting");
+                return format!(
+                    "this pod is restarting, because a recovery of the cluster from the data of \
+                     pod {name} is requested"
+                );
             }
         }
     }
@@ -204,7 +207,8 @@ impl Pod {
     pub(super) fn hold(&self) -> bool {
         let created = fs::File::create(self.hold_file());
         if let Err(error) = &created {
-            tracing::warn!(%error, file = %self.hold_file().display(), "failed to create a marker file");
+            tracing::warn!(%error, file = %self.hold_file().display(), "failed to create the file that stops this pod from starting with outdated data \
+                 after a restore or recovery");
         }
         created.is_ok()
     }
@@ -218,8 +222,8 @@ impl Pod {
         tracing::warn!(
             "history-id" = contents.store().map(|store| store.lineage.history.to_string()),
             "set-aside" = %kept.display(),
-            "the cluster was restored or recovered from other data, so this pod has set its store \
-             aside"
+            "the cluster was restored or recovered from other data, so this pod has moved its old \
+             data to a separate directory"
         );
         Ok(())
     }

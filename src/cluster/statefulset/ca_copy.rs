@@ -47,7 +47,10 @@ impl CaCopy {
         if let Some((master_id, bytes)) = stored.key {
             let wrapped = WrappedKey { master_id, bytes: STANDARD.decode(bytes)? };
             let key = self.keys.all().find_map(|master| master.unwrap_key(&wrapped).transpose());
-            let key = key.ok_or("the copy of the CAs is encrypted with another master key")??;
+            let key = key.ok_or(
+                "the copy of the CA keys on this pod's volume is encrypted with another master \
+                 key than --encryption-key or --encryption-old-keys",
+            )??;
             entries = Cipher::new(&key)?.decrypt(CONTEXT, &entries)?.into();
         }
         let texts: BTreeMap<String, String> = serde_json::from_slice(&entries)?;

@@ -143,7 +143,8 @@ async fn with_copy<T: Send + 'static>(
     let own = copy.clone();
     let result = spawn_blocking(move || work(&own)).await.ok()?;
     let file = copy.path.display();
-    result.inspect_err(|error| tracing::warn!(%error, %file, "cannot use the copy of the CAs on this pod's volume")).ok()
+    result.inspect_err(|error| tracing::warn!(%error, %file, "cannot read or write the backup copy of the CA certificates and keys on this pod's \
+         volume")).ok()
 }
 
 /// Members and clients have a CA each, so that no client can act as a member.

@@ -17,7 +17,7 @@ impl Pod {
             quiet.log(|_| {
                 tracing::warn!(
                     error,
-                    "cannot record the cluster's lineage in the ConfigMap yet; trying again"
+                    "cannot record the cluster's identity in the ConfigMap yet; trying again"
                 )
             });
             sleep(RETRY).await;
@@ -65,8 +65,9 @@ impl Pod {
                 return Ok(());
             }
             Err(format!(
-                "this member's data has the cluster lineage {own}, but the ConfigMap {name} \
-                 records {recorded}"
+                "this member's data belongs to the cluster with the identity {own}, but the \
+                 ConfigMap {name} records {recorded}; the cluster may have been restored or \
+                 recovered without this member"
             ))
         };
         tokio::select! {
@@ -111,15 +112,16 @@ impl Pod {
             quiet.log(|_| {
                 tracing::warn!(
                     error,
-                    "cannot record the last position of the Raft log; trying again"
+                    "cannot record this member's last Raft log position in the ConfigMap for the \
+                     requested recovery; trying again"
                 )
             });
             sleep(RETRY).await;
         }
         let name = record::name(self);
         format!(
-            "the ConfigMap {name} requests a recovery or records a different cluster lineage, so \
-             this member is restarting"
+            "the ConfigMap {name} requests a recovery or shows that the cluster was restored or \
+             recovered from other data, so this member is restarting"
         )
     }
 

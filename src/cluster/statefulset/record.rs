@@ -190,8 +190,8 @@ impl Record {
         let own = pod.name();
         let ahead = pod.config.statefulset.pod(ahead);
         let reason = format!(
-            "{ahead} is ahead of {own}. To recover from the newer data, run {}; to discard the \
-             newer writes, run {}",
+            "{ahead} is ahead of {own} in the Raft log. To recover from the newer data, run {}; \
+             to discard the newer writes, run {}",
             recover_command(pod, &ahead),
             patch_command(pod, &format!("{RECOVER_FROM}: {own}, {RECOVER_FORCE}: {own}"))
         );

@@ -18,15 +18,17 @@ pub(super) fn describe(pod: &Pod, wait: &PodWait, facts: &Facts) -> String {
                                  from other data"
             .to_owned(),
         PodWait::Unrecorded { own: own @ History::Named(_), pods: others } => format!(
-            "the ConfigMap {} records no cluster lineage, and {} may have newer data than this \
-             pod: start those pods, or scale the StatefulSet back up. If this pod has missed no \
-             recovery and no restore, run {}",
+            "the ConfigMap {} does not record the cluster's identity, and {} may have newer data \
+             than this pod: start those pods, or scale the StatefulSet back up. If this pod has \
+             missed no recovery and no restore, run {}",
             record::name(pod),
             pods(pod, others.iter().copied()),
             record::record_command(pod, *own)
         ),
         PodWait::Unrecorded { .. } => {
-            "no cluster lineage is recorded yet; see the logs of the pods that have data".to_owned()
+            "the ConfigMap does not record the cluster's identity yet; see the logs of the pods \
+             that have data"
+                .to_owned()
         }
         PodWait::Api(reason) | PodWait::RestoreUnusable(reason) => reason.clone(),
         PodWait::OtherSurvivor(name) => format!(
@@ -50,9 +52,9 @@ pub(super) fn describe(pod: &Pod, wait: &PodWait, facts: &Facts) -> String {
             format!("the recovery will begin once the member at {url} has stopped")
         }
         PodWait::NoQuorumOfRecorded { recorded, own } => format!(
-            "this pod's store has the lineage {own}, but no quorum is running with the lineage \
-             {recorded} that the ConfigMap {} records: start the other pods; if this pod has the \
-             right data, run {go_on_here}",
+            "this pod's data belongs to the cluster with the identity {own}, but the ConfigMap {} \
+             specifies the cluster {recorded}, which has no quorum: start the other pods; if this \
+             pod has the right data, run {go_on_here}",
             record::name(pod)
         ),
         PodWait::EmptyCluster => format!(
@@ -99,8 +101,9 @@ fn for_restore(pod: &Pod, id: &str, record: &ClusterRecord) -> String {
         format!("Start {others}, whose volumes record whether the restore has run")
     });
     format!(
-        "the ConfigMap {} records no cluster lineage, so the restore {id} may have been carried \
-         out before. {remedy}. To restore anyway, and discard all current data, run {}",
+        "the ConfigMap {} does not record the cluster's identity, so this pod cannot tell whether \
+         the restore {id} has already run. {remedy}. To restore anyway, and discard all current \
+         data, run {}",
         record::name(pod),
         record::force_restore_command(pod, id)
     )

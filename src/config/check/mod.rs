@@ -254,7 +254,9 @@ fn rotation(config: &Config, found: &mut Diagnostics) {
     let text = &config.log.rotation_config_json;
     match serde_json::from_str::<Rotation>(text) {
         Ok(_) if !text.trim_start().starts_with('{') => {
-            found.error("invalid log rotation config: expected an object with names");
+            found.error(
+                "invalid log rotation config: expected a JSON object with fields such as maxsize",
+            );
         }
         Err(error) if error.is_data() => {
             found.error(format!("invalid log rotation config: {error}"))
@@ -296,8 +298,8 @@ fn unused_initial_cluster(config: &Config, found: &mut Diagnostics) {
         && let Err(error) = super::initial_members(&config.cluster.initial_cluster)
     {
         found.warn(format!(
-            "--initial-cluster is not a list of NAME=URL, so this member starts only as long as it \
-             has data ({error})"
+            "--initial-cluster is not a list of NAME=URL; the flag is ignored now, but would stop \
+             this member from starting with an empty data directory ({error})"
         ));
     }
 }

@@ -91,7 +91,7 @@ impl Parser<'_> {
         }
         if !is_certain {
             return Err(format!(
-                "it may be a security setting, so the server refuses to start: write {path}"
+                "the key may be a security setting, so the server refuses to start: write {path}"
             ));
         }
         self.contents

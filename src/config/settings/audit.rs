@@ -122,7 +122,8 @@ settings! {
         /// systemd/journal, syslog or syslog-rfc5424. The last three may be followed by :SOCKET.
         pub output: Option<AuditOutput> = Text("audit-log-output", "") as OUTPUT
             => |text| AuditOutput::parse(&text);
-        /// What to do while the audit log cannot be written: drop (and count) lines, or refuse requests.
+        /// What etcd does while the audit log cannot be written: drop keeps serving requests and
+        /// counts the lost lines; refuse rejects the requests.
         pub mode: AuditMode = Text("audit-log-mode", "drop") => |text| AuditMode::parse(&text);
         /// YAML file with rules that select which requests the audit log records; reloaded on
         /// SIGHUP. By default, all requests are recorded.

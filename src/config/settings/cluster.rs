@@ -33,14 +33,15 @@ settings! {
                 "existing" => ClusterState::Existing,
                 _ => ClusterState::New,
             });
-        /// Initial cluster token; clusters with different tokens have different IDs and never mix.
+        /// Token that distinguishes this cluster during bootstrap. Clusters with different tokens
+        /// have different IDs, and reject each other's members.
         pub token: String = Text("initial-cluster-token", "etcd-cluster");
         /// Run an additional election phase (pre-vote), so that a returning member does not disrupt
         /// the leader.
         pub pre_vote: bool = Bool("pre-vote", "true");
-        /// Start an election without waiting for the election timeout if a quorum of members find
-        /// that the leader has closed their connections and refuses new connections. Disable early
-        /// elections if members connect through a proxy that may restart.
+        /// Elect a new leader without waiting for the election timeout when a quorum of members see
+        /// that the leader has closed its connections and refuses new connections. Disable this
+        /// setting if members connect through a proxy that may restart.
         pub early_election: bool = Bool("early-election", "true");
         /// Force a new one-member cluster from this member's data. Use this only when the quorum is
         /// permanently lost.

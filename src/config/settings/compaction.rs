@@ -33,7 +33,8 @@ impl Retention {
 
 settings! {
     pub(crate) struct RetentionFlags in Other {
-        /// How the retention is measured: periodic (by time) or revision (by number of revisions).
+        /// How --auto-compaction-retention is measured: periodic (by time) or revision (by number
+        /// of revisions).
         mode: String = Text("auto-compaction-mode", "periodic");
         /// How much history automatic compaction keeps: a duration such as 30m or a number of hours
         /// in periodic mode, or a number of revisions in revision mode. 0 keeps all history, so the
@@ -108,11 +109,11 @@ settings! {
         /// checks.
         pub everything: Duration = Time("corrupt-check-time", "0s")
             .aliases(&["experimental-corrupt-check-time"]);
-        /// Compare the members' running hashes of applied entries, and their stored records after
-        /// each compaction.
+        /// Detect corruption by comparing hashes between members: a hash of the applied Raft
+        /// entries, and, after each compaction, a hash of the stored data.
         pub kept: bool = AlphaGate("CompactHashCheck", "false")
             .aliases(&["experimental-compact-hash-check-enabled"]);
-        /// Interval of the comparisons that the feature gate CompactHashCheck enables.
+        /// Interval between the corruption checks that the feature gate CompactHashCheck enables.
         pub kept_pause: Duration = Time("compact-hash-check-time", "1m0s")
             .aliases(&["experimental-compact-hash-check-time"]) as COMPACT_HASH_INTERVAL;
     }

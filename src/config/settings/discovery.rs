@@ -159,8 +159,8 @@ pub enum ProxyMode {
 settings! {
     /// Settings of a server that is a proxy of its cluster instead of a member.
     pub struct Proxying in Clustering {
-        /// What to do if the discovered cluster is full: proxy (serve as its proxy) or exit. With
-        /// --discovery-token, the default is exit.
+        /// What etcd does if discovery finds that the cluster already has all its members: proxy
+        /// (run as a proxy for the cluster) or exit. With --discovery-token, the default is exit.
         pub falls_back: bool = Text("discovery-fallback", "proxy").one_of(&["proxy", "exit"])
             as FALLBACK => |fallback| Ok(fallback == "proxy");
         /// Run as a proxy instead of a member. The proxy finds the cluster through

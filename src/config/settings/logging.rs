@@ -57,7 +57,7 @@ impl LogLevel {
 settings! {
     /// The level, format and outputs of the log.
     pub struct Log in Logging {
-        /// Logger: zap, or capnslog, which stands for --log-format=console.
+        /// Logger to use: zap or capnslog. Choosing capnslog is the same as --log-format=console.
         pub logger: String = Text("logger", "zap") as LOGGER;
         /// Log level: debug, info, warn, error, panic or fatal.
         pub level: LogLevel = Text("log-level", "info") as LEVEL
@@ -105,7 +105,7 @@ settings! {
         /// Send traces of requests to an OpenTelemetry collector, by OTLP over plaintext gRPC.
         pub enabled: bool = Bool("enable-distributed-tracing", "false")
             .aliases(&["experimental-enable-distributed-tracing"]);
-        /// Address of the collector, as host:port.
+        /// Address of the OpenTelemetry collector, as host:port.
         pub address: String = Text("distributed-tracing-address", "localhost:4317")
             .aliases(&["experimental-distributed-tracing-address"]);
         /// The resource attribute service.name of the traces.
@@ -114,8 +114,8 @@ settings! {
         /// The resource attribute service.instance.id of the traces; left out if empty.
         pub instance_id: String = Text("distributed-tracing-instance-id", "")
             .aliases(&["experimental-distributed-tracing-instance-id"]);
-        /// Requests traced per million, 0 to 1000000. The sampling decision in a caller's
-        /// traceparent takes precedence.
+        /// Number of requests to trace per million, 0 to 1000000. If a request has a traceparent
+        /// header, that header decides whether the request is traced.
         pub sampling_rate: u32 = Int("distributed-tracing-sampling-rate", "0")
             .aliases(&["experimental-distributed-tracing-sampling-rate"]) as SAMPLING_RATE
             // `check::tracing` refuses a rate out of range if tracing is enabled.

@@ -33,8 +33,8 @@ settings! {
         /// NAME.etcd in the working directory.
         pub data_dir: PathBuf = Text("data-dir", "") as DATA_DIR;
         /// Data directory to use if --data-dir is not set; the container image sets this flag. If
-        /// the directory is empty, etcd prefers existing data in the parent directory or in
-        /// NAME.etcd.
+        /// this directory is empty, but its parent directory or NAME.etcd contains etcd data, etcd
+        /// uses that data instead.
         pub default_data_dir: Option<PathBuf> = Text("default-data-dir", "") as DEFAULT_DATA_DIR;
         /// Dedicated directory for the write-ahead log (WAL). Every write waits for the WAL, so a
         /// separate disk is best.

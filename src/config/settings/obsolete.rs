@@ -13,7 +13,7 @@ const UINT: Kind = Kind::Uint(64);
 
 pub(super) const SETTINGS: &[Setting] = &[
     Setting::new("initial-election-tick-advance", Kind::Bool, "true")
-        .no_effect("the only member of a cluster becomes leader immediately"),
+        .no_effect("a single-member cluster always elects its leader immediately"),
     Setting::new("max-snapshots", UINT, "5").no_effect(OWN_SPACE),
     Setting::new("max-wals", UINT, "5").no_effect(OWN_SPACE),
     Setting::new("backend-bbolt-freelist-type", Kind::Text, "")

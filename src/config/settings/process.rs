@@ -17,9 +17,10 @@ settings! {
         /// Feature gates as Name=true,Other=false. AllAlpha sets all alpha gates, and AllBeta sets
         /// all beta gates.
         feature_gates: String = Text("feature-gates", "") as FEATURE_GATES;
-        /// Certificate directory created by `etcd cert`. Provides defaults for the client and peer
-        /// certificates, certificate authentication, and https URLs on localhost. If you set this
-        /// as a flag or variable, etcd also reads any etcd.conf.yml next to the directory.
+        /// Certificate directory created by `etcd cert`. By default, etcd then uses the client and
+        /// peer certificates in this directory, requires certificate authentication, and uses https
+        /// URLs on localhost. If you set this as a flag or variable, etcd also reads any
+        /// etcd.conf.yml next to the directory.
         pub(super) pki_dir: Option<PathBuf> = Text("pki-dir", "").under(Topic::Security) as PKI_DIR;
         /// Deprecation stage of the v2 API.
         v2_deprecation: String = Text("v2-deprecation", "not-yet")

@@ -30,8 +30,8 @@ settings! {
         /// ConfigMap that declares users and roles. The pod applies the ConfigMap and enables
         /// authentication before serving clients, and also applies later changes.
         pub auth_config_map: String = Text("statefulset-auth-config-map", "");
-        /// Secrets that the pods mount and cannot start without; etcdctl doctor reports any missing
-        /// Secret.
+        /// Names of the Kubernetes Secrets that the pods must mount to start. `etcdctl doctor`
+        /// reports any of these Secrets that is missing.
         pub mounted_secrets: Vec<String> = List("statefulset-mounted-secrets", "");
         /// Host names and addresses for the server certificate, besides those of
         /// --advertise-client-urls and localhost.

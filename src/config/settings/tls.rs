@@ -158,9 +158,10 @@ settings! {
             => |years| Ok(u32::try_from(years).unwrap_or(u32::MAX).max(1));
         /// Refuse to start if a URL to listen on or to advertise is plaintext http.
         required: bool = Bool("require-tls", "false") as REQUIRED;
-        /// Accept private keys and data that other users can read. If unset, etcd warns about such
-        /// keys and changes the data directory to mode 0700. If true, etcd leaves the directory
-        /// unchanged. If false, as in the packaged service, etcd refuses to start.
+        /// Whether to accept private keys and a data directory that other users can read. If unset,
+        /// etcd warns about such keys and changes the data directory to mode 0700. If true, etcd
+        /// leaves the directory unchanged. If false, as in the packaged service, etcd refuses to
+        /// start with such permissions.
         loose_keys: bool = Bool("allow-loose-modes", "true") as ALLOW_LOOSE_MODES;
     }
 }

@@ -70,7 +70,8 @@ fn towards_clients(values: &Values, settings: &Settings) -> Vec<Condition> {
         ),
         (
             pings.iter().any(|flag| values.get(flag).is_zero()),
-            "the defaults apply unless both the interval and the timeout are above zero",
+            "the default keepalive settings apply unless both the keepalive interval and the \
+             keepalive timeout are above zero",
             pings.iter().map(|flag| flag.spec).collect(),
         ),
     ]

@@ -36,7 +36,8 @@ impl Leasing {
             if let Some(Err(status)) = stop.until(self.session(&mut lease)).await {
                 tracing::warn!(
                     error = status.message(),
-                    "the proxy's leasing cache is temporarily disabled"
+                    "the proxy's key cache (--experimental-leasing-prefix) is disabled until the \
+                     proxy obtains a new lease"
                 );
             }
             self.owned_keys.lock().clear();

@@ -55,7 +55,7 @@ async fn an_agent_that_stops_hands_over_at_once() {
     let archive = Archive::new();
     let first = archive.agent(&endpoints(&cluster), &[]);
     let mut second = archive.launch(&endpoints(&cluster), &["--takeover-timeout=10m"]);
-    second.process.wait_line("a standby", |line| line.starts_with("stands by").then_some(()));
+    second.process.wait_line("a standby", |line| line.contains("stands by").then_some(()));
     assert_eq!(second.metric("active"), 0.0);
     first.stop();
     second.wait_revision(write(&cluster.client(0), "second", 5).await);

@@ -72,7 +72,7 @@ async fn a_full_spool_holds_up_no_write_and_hides_no_gap() {
     }
     agent
         .process
-        .wait_line("a full spool", |line| line.contains("the upload spool is full").then_some(()));
+        .wait_line("a full spool", |line| line.contains("for upload is full").then_some(()));
     let missed = write(&client, "missed", 3).await;
     compact(&client, missed).await;
     let began = write(&client, "first of the next timeline", 1).await;

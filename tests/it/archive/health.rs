@@ -82,7 +82,7 @@ async fn a_deleted_segment_or_snapshot_brings_a_new_snapshot() {
     assert_mentions(&archive.succeeds(&["verify", "--since=0s ago"]), &["was skipped"]);
 
     archive.objects("/snapshots/").iter().for_each(|object| fs::remove_file(object).unwrap());
-    agent.wait_line("; taking a new one");
+    agent.wait_line("); taking a new snapshot");
     archive.wait_snapshots(1);
     agent.stop();
     assert_eq!(archive.restored_state(&[]).await.history, History::of(&client).await);

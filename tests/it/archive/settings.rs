@@ -21,17 +21,26 @@ async fn an_agent_without_all_current_keys_writes_nothing_into_an_encrypted_arch
         .map(|name| format!("--encrypt-to={}", archive.keygen(name)));
     let active = archive.agent(&endpoints, &[&first, &second]);
     assert_mentions(&archive.launch(&endpoints, &[]).refusal(), &["has no --encrypt-to"]);
-    assert_mentions(&archive.launch(&endpoints, &[&first]).refusal(), &["lacks a key"]);
+    assert_mentions(
+        &archive.launch(&endpoints, &[&first]).refusal(),
+        &["does not match the public keys"],
+    );
     let stored = fs::read_to_string(archive.root.join("settings.json")).unwrap();
     assert!(!stored.contains("age1"), "{stored}");
 
     // A new key is no mistake, and the agent that still has the old ones makes way.
     let successor = archive.agent(&endpoints, &[&new]);
-    assert_mentions(&active.refusal(), &["was replaced"]);
+    assert_mentions(&active.refusal(), &["does not match the public keys"]);
     successor.stop();
-    assert_mentions(&archive.launch(&endpoints, &[&first, &second]).refusal(), &["was replaced"]);
+    assert_mentions(
+        &archive.launch(&endpoints, &[&first, &second]).refusal(),
+        &["does not match the public keys"],
+    );
     let newer = format!("--encrypt-to={}", archive.keygen("newer.key"));
-    assert_mentions(&archive.launch(&endpoints, &[&first, &newer]).refusal(), &["was replaced"]);
+    assert_mentions(
+        &archive.launch(&endpoints, &[&first, &newer]).refusal(),
+        &["does not match the public keys"],
+    );
     fs::remove_file(archive.root.join("settings.json")).unwrap();
     assert_mentions(&archive.launch(&endpoints, &[]).refusal(), &["has no --encrypt-to"]);
     assert!(archive.objects("").iter().all(|object| file_name(object).ends_with(".age")));

@@ -85,7 +85,11 @@ fn an_edited_line_cannot_be_removed_after_the_restart() {
     start_and_stop(&log);
     fs::write(&log, fs::read_to_string(&log).unwrap().replace(&edited, "")).unwrap();
     let (code, text) = verdict(&log, &[]);
-    assert!(code == 1 && text.contains("matched no hash were removed before line 3"), "{text}");
+    assert!(
+        code == 1
+            && text.contains("incompletely written audit log lines were removed before line 3"),
+        "{text}"
+    );
 }
 
 #[test]

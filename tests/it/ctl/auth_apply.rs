@@ -190,7 +190,10 @@ fn a_faulty_file_is_refused_with_its_line_before_any_change() {
         (role("{prefix: null, access: read}"), ":3: expected a string"),
         (role("{key: '', access: read}"), ":3: a permission needs either"),
         (role("{key: a, prefix: a, access: read}"), ":3: a permission needs either"),
-        (role("{key: a, access: read}, {key: a, access: write}"), ":3: the role lists these keys"),
+        (
+            role("{key: a, access: read}, {key: a, access: write}"),
+            ":3: the role has two permissions",
+        ),
     ] {
         let ended = caller.apply(&text);
         assert!(ended.code == Some(128) && ended.stderr.contains(expected), "{text}: {ended:?}");

@@ -56,7 +56,11 @@ async fn a_first_pod_that_has_lost_its_volume_does_not_repeat_a_restore() {
     std::fs::remove_dir_all(set.kubelet.volume(0)).unwrap();
     set.create([0]);
     run_job(&set, &snapshot, "one");
-    set.logs(0, &["carried out before", "Start etcd-1, etcd-2", "recover-force: !!str one"]).await;
+    set.logs(
+        0,
+        &["cannot tell whether the restore", "Start etcd-1, etcd-2", "recover-force: !!str one"],
+    )
+    .await;
     set.create([1, 2]);
     set.voters(3).await;
     set.hold(3, &["saved", "later"]).await;

@@ -31,7 +31,8 @@ pub(crate) async fn downgrade(
         } else {
             tracing::warn!(
                 "cluster-version" = level.previous().whole(),
-                "Downgrade enable success; the data directory keeps its format, which no release of the Go etcd reads"
+                "Downgrade enable success; the data directory format is unchanged, so the Go etcd \
+                 still cannot read the directory"
             );
         }
     }

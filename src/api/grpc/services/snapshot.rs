@@ -136,8 +136,8 @@ impl Client {
         };
         if self.has_keys {
             let trust = backend.attachments.trust().unwrap_or_else(|error| {
-                tracing::warn!(%error, "cannot attach the CA certificates and revocations; sending the snapshot \
-                     without them");
+                tracing::warn!(%error, "cannot add the CA certificates and certificate revocation lists to the \
+                     snapshot; sending the snapshot without them");
                 None
             });
             export.attach(&backend.attachments.with_policy(trust, &backend.registry));

@@ -100,7 +100,8 @@ async fn change(
 async fn check_unguarded(backend: &Backend) -> Result<(), Refusal> {
     backend.linear.read_index().await.map_err(|error| failed(&errors::of_linear(error)))?;
     if backend.reader.is_auth_enabled() {
-        let why = "authentication is on: change members with API version 3, as root";
+        let why = "authentication is enabled, so the v2 API cannot change the membership: use the v3 \
+             API as root";
         return Err(Refusal(StatusCode::UNAUTHORIZED, why.to_owned()));
     }
     Ok(())

@@ -164,7 +164,10 @@ impl GoLog {
                 let data = record.data.unwrap_or_default();
                 if record.kind == CRC {
                     if crc != 0 && record.crc != crc {
-                        return Err(damaged("the segment does not follow the previous segment"));
+                        return Err(damaged(
+                            "the WAL segment does not follow the previous segment: their \
+                             checksums do not match",
+                        ));
                     }
                     crc = record.crc;
                     continue;

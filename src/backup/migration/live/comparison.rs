@@ -54,7 +54,9 @@ impl Comparison {
             return Ok((replay, true));
         }
         if is_stable || self.has_settled(expected, Instant::now()) {
-            let why = format!("the hash up to that revision is {got}, expected {expected}");
+            let why = format!(
+                "the hash of the migrated keys is {got}, but the old cluster reports {expected}"
+            );
             return Err(FollowError::Differs { revision, why });
         }
         tokio::time::sleep(MISMATCH_INTERVAL).await;

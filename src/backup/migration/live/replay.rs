@@ -93,7 +93,10 @@ impl Replay {
             let got = written.next().map_or(&[][..], |one| &one.events);
             if got != *expected {
                 let revision = expected.first().map_or(0, revision);
-                let why = "replaying the revision's changes produced different events".to_owned();
+                let why =
+                    "replaying the revision in the new data directory produced different events \
+                     than in the old cluster"
+                        .to_owned();
                 return Err(FollowError::Differs { revision, why });
             }
         }

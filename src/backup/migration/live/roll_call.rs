@@ -77,7 +77,8 @@ impl Announcement {
                 if status.code() == Code::DataLoss => {}
             Err(error @ FollowError::Backup(BackupError::Rpc { .. })) => {
                 (retry.warn)(&format!(
-                    "{error}; `etcdctl freeze` will not be able to check on this running migration"
+                    "{error}; `etcdctl freeze` will not be able to detect that this migration is \
+                     running"
                 ));
             }
             result => return result,

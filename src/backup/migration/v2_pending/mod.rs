@@ -192,9 +192,10 @@ fn warn_of_silent(names: &[String]) {
     tracing::warn!(
         "unreachable-members" = names.join(", "),
         "this member has keys of API version 2 that the cluster may have deleted, and serves no \
-         client until the other members confirm the keys; start the unreachable members. If they \
-         are gone and the cluster has the right keys, delete member/v2-pending here and restart \
-         before you remove those members"
+         client until the other members confirm the keys; start the unreachable members. If those \
+         members are permanently lost and the cluster's v2 keys are correct, delete \
+         member/v2-pending in this member's data directory, restart this member, and then remove \
+         the lost members"
     );
 }
 

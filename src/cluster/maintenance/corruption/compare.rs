@@ -161,7 +161,11 @@ impl HashPeers {
         let second = self.applied_hashes(0).await;
         let what = Compared::Revisions(index);
         let mut round = Round { what, held: Vec::new(), skipped: Vec::new() };
-        let moving = || "the peer's applied index differs, or is still changing".to_owned();
+        let moving = || {
+            "the revisions cannot be compared: the peer's applied index differs from this \
+             member's, or is still changing"
+                .to_owned()
+        };
         let rests = self.reader.applied_hash().applied == index;
         round.enter(self.node.id(), rests.then_some(revision.cast_unsigned()).ok_or_else(moving));
         for (member, response) in first {
@@ -246,7 +250,8 @@ fn comparable(ours: &AppliedHash, response: &AppliedHashAnswer) -> Result<u64, S
         let wanted = ours.applied;
         let has = response.index;
         return Err(format!(
-            "the peer is at entry {has} and does not know its hash at entry {wanted}"
+            "the hashes cannot be compared: the peer is at Raft entry {has} and does not know its \
+             hash at entry {wanted}"
         ));
     }
     if response.since != ours.since {

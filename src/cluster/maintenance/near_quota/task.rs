@@ -142,8 +142,9 @@ impl Task {
             tracing::warn!(
                 revision,
                 "sent-revision" = sent,
-                "the space quota has forced a compaction past a watcher of all keys; if the \
-                 watcher is the archive agent, the archive may have a gap"
+                "to stay within the space quota, etcd compacted revisions that a watcher of all \
+                 keys had not received yet; if the watcher is the archive agent, the backup may \
+                 have a gap"
             );
         }
     }

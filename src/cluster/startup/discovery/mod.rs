@@ -58,8 +58,8 @@ pub enum DiscoveryError {
     OtherUnreachable { other: String, removal: String },
     /// This member's registration was deleted while it waited for the others.
     #[error(
-        "discovery: {0}, this member, was removed from the list of members; start it again to \
-         register again"
+        "discovery: this member ({0}) was removed from the list of members in the discovery \
+         service; restart the member to register it again"
     )]
     Removed(String),
     /// The discovery URL or endpoint is invalid, or is not a discovery service.

@@ -159,7 +159,7 @@ impl RegistryBackend for Directory<'_> {
         if !call.is_ok_and(|response| response.status.is_success()) {
             tracing::warn!(
                 "remove-it-with" = self.removal_command(&own.id),
-                "this member is still registered with the discovery service"
+                "failed to unregister; this member is still registered with the discovery service"
             );
         }
     }

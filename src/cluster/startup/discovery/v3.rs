@@ -148,7 +148,7 @@ impl RegistryBackend for Keys<'_> {
         if !call.await.is_ok_and(|response| response.is_ok()) {
             tracing::warn!(
                 "remove-it-with" = self.removal_command(&own.id),
-                "this member is still registered with the discovery service"
+                "failed to unregister; this member is still registered with the discovery service"
             );
         }
     }

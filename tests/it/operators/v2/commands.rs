@@ -189,7 +189,7 @@ async fn v2_commands_work_with_certificates_and_change_no_members_once_there_are
     eventually("the refusal", || {
         let ended = run_at(&cluster, 0, &["member", "remove", &id]);
         assert_eq!(ended.status.code(), Some(1), "{ended:?}");
-        text(&ended.stderr).contains("authentication is on").then_some(())
+        text(&ended.stderr).contains("authentication is enabled").then_some(())
     });
     let anonymous =
         etcdctl_v2().args(["-C", &cluster.members[0].client_url(), "ls"]).output().unwrap();
