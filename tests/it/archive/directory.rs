@@ -134,7 +134,7 @@ async fn a_request_that_cannot_be_deleted_brings_one_snapshot() {
         agent.wait_metric(FAILURES, |failures| failures > before + 2.0);
         assert_eq!(archive.objects("/snapshots/").len(), expected);
     }
-    agent.wait_line("request could not be deleted");
+    agent.wait_line("does not delete the request");
     archive.set_rules("");
     let request = archive.root.join("snapshot-request");
     eventually("the deletion", || (!request.exists()).then_some(()));
