@@ -32,9 +32,9 @@ flags! { pub(crate) GLOBAL;
     KEEPALIVE_TIMEOUT: Duration = "keepalive-timeout",
         "timeout for the reply to a keepalive ping", default("6s");
     KEY: String = "key", "private key of --cert";
-    MAX_RECV_BYTES: i64 = "max-recv-bytes", "maximum bytes of a response; 0 is 2 GiB";
-    MAX_REQUEST_BYTES: i64 = "max-request-bytes", "maximum bytes of a request; 0 is 2 MiB";
-    PASSWORD: String = "password", "password of --user; if set, --user is only the user name";
+    MAX_RECV_BYTES: i64 = "max-recv-bytes", "maximum size of a response in bytes; 0 means 2 GiB";
+    MAX_REQUEST_BYTES: i64 = "max-request-bytes", "maximum size of a request in bytes; 0 means 2 MiB";
+    PASSWORD: String = "password", "password for --user; if set, --user is not split at a colon";
     USER: String = "user", "username[:password]; prompts for a password that is left out";
     WRITE_OUT: String = "write-out",
         "output format: fields, json, protobuf, simple or table", default("simple"), short('w');

@@ -218,8 +218,8 @@ impl Advice {
 
     /// What to do where there is no command.
     fn in_words(&self, on: &Installation) -> String {
-        const SELECT: &str = "; unless etcd.service has the member's settings, add the member's \
-                              --config-file or its flags";
+        const SELECT: &str = "; if the member is not configured through etcd.service, also pass \
+            the member's --config-file or its flags";
         match self {
             Self::Start => "start the member with its usual command".to_owned(),
             Self::Restart => "start the member again with its usual command".to_owned(),
@@ -236,7 +236,7 @@ impl Advice {
                 format!("remove the member {member}, and have its certificates revoked")
             }
             Self::RejoinWithToken => {
-                "run `etcd rejoin TOKEN`, with --pki-dir unless etcd was installed from the \
+                "run `etcd rejoin TOKEN`; add --pki-dir if etcd was not installed from the \
                  package"
                     .to_owned()
             }
@@ -255,7 +255,7 @@ impl Advice {
             }
             Self::StartIssuer { .. } => "start the certificate issuer".to_owned(),
             Self::RenewCertificates if on.certificates() == Certificates::Unknown => {
-                "replace the file, with `etcd cert renew` if `etcd cert` created it".to_owned()
+                "replace the file; if `etcd cert` created it, use `etcd cert renew`".to_owned()
             }
             Self::RenewCertificates | Self::RenewApplications => {
                 "get a new certificate from the CA that issued the old certificate".to_owned()

@@ -50,7 +50,8 @@ impl Exclusion {
             Self::Differs => {
                 "The member's store is kept, and may hold the only copy of some writes: save the \
                  store with `etcdutl snapshot save`. Then run `etcd rejoin` on the member's \
-                 machine to move the store to the set-aside directory and get the cluster's data"
+                 machine to move the store to set-aside/ in the data directory and copy the data \
+                 from the cluster"
             }
             Self::SecondProcess => {
                 "This data directory is a copy of a running member's directory, and has not been \

@@ -50,8 +50,8 @@ pub enum Objection {
     #[error("the cluster was already recovered, and {0} is a member of the recovered cluster")]
     Recovered(String),
     #[error(
-        "a quorum still serves, and {0} is part of that cluster; run `etcdctl doctor` to see what \
-         to repair"
+        "a quorum still serves requests in the cluster of {0}, so no recovery is needed; run \
+         `etcdctl doctor` to see what to repair"
     )]
     Serves(String),
     #[error(
@@ -74,7 +74,7 @@ pub enum Objection {
     Unrelated(String),
     #[error("the backup is empty: it was taken before any key was written to the cluster")]
     Empty,
-    #[error("a member may still be running, but rejected the request ({0})")]
+    #[error("a request to check a member was rejected ({0}), so that member may still be running")]
     Refuses(String),
     #[error(
         "cannot check whether this machine has newer data, because its data directory was not \

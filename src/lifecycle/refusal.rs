@@ -36,16 +36,17 @@ pub enum Refusal {
     )]
     LogWithoutStore,
     #[error(
-        "`etcd cert recover` has given this machine the CAs of a lost cluster, but the machine \
-         lacks that cluster's data: restore a backup; to continue without the data on purpose, \
-         delete {}", .0.display()
+        "`etcd cert recover` has recovered a lost cluster's CAs on this machine, but the \
+         cluster's data is still missing: restore a backup; to continue without the data on \
+         purpose, delete {}", .0.display()
     )]
     AwaitsRecovery(PathBuf),
     #[error(
-        "--force-new-cluster is set while a majority of the cluster runs, and it is unclear whether \
-         this is member {member} or a copy of that member: {doubt}. If this is the member, remove \
-         --force-new-cluster. To run a copy as a cluster of its own, set --listen-peer-urls and \
-         --initial-advertise-peer-urls to an address or port that no member has"
+        "--force-new-cluster is set while a majority of the cluster runs, and it is unclear \
+         whether this is member {member} or a copy of that member: {doubt}. If this is the \
+         original member, remove --force-new-cluster. To run a copy as a cluster of its own, set \
+         --listen-peer-urls and --initial-advertise-peer-urls to an address or port that no \
+         member has"
     )]
     CopyOrOriginal { member: MemberId, doubt: Doubt },
     /// The store cannot be opened, with this error.
@@ -112,8 +113,8 @@ pub enum JoinError {
     /// `--initial-cluster` gives another member the name of this one.
     #[error(
         "{cause}; --initial-cluster also gives {url} the name {name:?}, but this member does not \
-         advertise that URL: if the URL belongs to another member, give this member a unique \
-         name, in --name and in --initial-cluster"
+         advertise that URL: if two members share that name, give this member a unique name, in \
+         --name and in --initial-cluster"
     )]
     SameName { cause: Box<JoinError>, name: String, url: String },
 }
@@ -127,7 +128,7 @@ pub enum MemberFileError {
     )]
     Unreadable { path: PathBuf, reason: String },
     #[error(
-        "the data directory {} is empty, and this member's store is in {}, according to {}: set \
+        "the data directory {} is empty, but this member's store is in {}, according to {}: set \
          --data-dir to the directory with the store, or move the store to the empty directory",
         configured.display(), recorded.display(), path.display()
     )]
@@ -140,9 +141,9 @@ pub enum MemberFileError {
     )]
     OnlyMember { path: PathBuf, data_dir: PathBuf },
     #[error(
-        "the data directory {} is empty, {} records this machine as member {member:x} of a \
-         cluster, and {reason}: mount the disk if it is missing, or rejoin the cluster; if all \
-         members have lost their data, restore a backup, or delete {} to start with an empty \
+        "the data directory {} is empty, although {} records this machine as member {member:x} \
+         of a cluster, and {reason}: mount the disk if it is missing, or rejoin the cluster; if \
+         all members have lost their data, restore a backup, or delete {} to start with an empty \
          store",
         data_dir.display(), path.display(), path.display()
     )]
@@ -183,9 +184,9 @@ pub enum Obstacle {
     OtherCluster { url: String, found: ClusterId, own: ClusterId },
     #[error(
         "the members that respond, such as {url}, were bootstrapped or restored separately from \
-         this machine, possibly by accident, and are not a majority of its cluster: start the \
-         other members; if the responding members have the right data, delete this machine's \
-         membership record (--member-file) and move its data directory away"
+         this machine, possibly by accident, and are not a majority of this machine's cluster: \
+         start the other members. If the responding members have the right data, delete this \
+         machine's membership record (--member-file) and move its data directory away"
     )]
     OtherHistory { url: String },
     #[error(
@@ -194,9 +195,9 @@ pub enum Obstacle {
     )]
     Ambiguous { one: String, other: String },
     #[error(
-        "this member has new peer URLs, and the other voters have no quorum without this \
-         member: start the \
-         voters that are down, or, while this member runs, run `{command}`"
+        "this member has new peer URLs, which the other voters cannot record because they have \
+         no quorum without this member: start the voters that are down, or start this member and \
+         run `{command}`"
     )]
     NeededForQuorum { command: String },
     #[error(

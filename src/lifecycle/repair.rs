@@ -88,11 +88,12 @@ impl fmt::Display for Repair {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Nothing => {
-                write!(out, "This member keeps its store and its membership, which need no change.")
+                write!(out, "This member keeps its store and its membership: neither needs repair.")
             }
             Self::Expected { member: id, .. } => write!(
                 out,
-                "The cluster expects this machine as member {id}, so it only needs to start."
+                "The cluster expects this machine as member {id}, so you only need to start \
+                 etcd."
             ),
             Self::Unchecked(reason) => write!(
                 out,
@@ -101,8 +102,8 @@ impl fmt::Display for Repair {
             ),
             Self::Move { id, peer_urls, .. } => write!(
                 out,
-                "The cluster has other peer URLs for member {id}, so they will be changed to {}, \
-                 and the member keeps its ID and its data.",
+                "The cluster lists outdated peer URLs for member {id}, so they will be changed \
+                 to {}, and the member keeps its ID and its data.",
                 peer_urls.join(",")
             ),
             Self::Promote { id, .. } => write!(
@@ -132,7 +133,8 @@ impl fmt::Display for Cause {
         };
         write!(
             out,
-            "{wrong}, so its store will be moved to the set-aside directory, and the member will"
+            "{wrong}, so its store will be moved to set-aside/ in the data directory, and the \
+             member will"
         )
     }
 }

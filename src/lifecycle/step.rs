@@ -206,18 +206,19 @@ impl fmt::Display for Step {
             Self::Convert { .. } => "the data directory was written by the Go etcd",
             Self::Repair(repair) => return repair.fmt(out),
             Self::SetAside => {
-                "the cluster that the ConfigMap records has a quorum, and this pod's data comes \
-                 from a different bootstrap or restore"
+                "this pod's data was bootstrapped or restored separately from the cluster \
+                 recorded in the ConfigMap, and that cluster has a quorum"
             }
             Self::TakeRestore(_) => {
                 "the ConfigMap requests a restore, and the restored store is ready"
             }
             Self::Hold | Self::Stop => {
-                "the ConfigMap requests a recovery, or shows that this pod's data comes from a \
-                 different bootstrap or restore than the cluster's data"
+                "the ConfigMap requests a recovery, or shows that this pod's data does not \
+                 belong to the current cluster"
             }
             Self::RecordEmpty | Self::RecordStore(_) | Self::RecordHistory => {
-                "the cluster's identity (lineage ID) is not yet recorded in the ConfigMap"
+                "the ConfigMap does not yet record which bootstrap or restore created this \
+                 cluster"
             }
             Self::RecordRestored(_) => {
                 "the ConfigMap requests a restore that has already completed"
@@ -234,8 +235,8 @@ impl fmt::Display for Step {
                 return write!(
                     out,
                     "the member at {url} has data and is still starting, so this member does not \
-                     bootstrap a new, empty cluster; the log of that member says what it waits \
-                     for"
+                     bootstrap a new, empty cluster; check that member's log for the cause of \
+                     the delay"
                 );
             }
             Self::Wait(Wait::FormerStore { identity, silent }) => {
@@ -246,11 +247,11 @@ impl fmt::Display for Step {
                 };
                 return write!(
                     out,
-                    "member {} had another store before and may have lost acknowledged writes, so \
-                     the member waits for {awaited}. If --data-dir is wrong, correct it. If the \
-                     quorum is lost for good, start a member that has data once with \
-                     --force-new-cluster. To begin without data, stop all members, empty their \
-                     data directories, and start them",
+                    "member {} had another store before this start and may have lost \
+                     acknowledged writes, so the member waits for {awaited}. If --data-dir is \
+                     wrong, correct it. If the quorum is lost for good, start a member that has \
+                     data once with --force-new-cluster. To begin without data, stop all \
+                     members, empty their data directories, and start them",
                     identity.member
                 );
             }

@@ -82,9 +82,10 @@ fn of_connection(error: &DialError) -> (String, String) {
         DialError::Connect { source, .. } if source.kind() == ErrorKind::ConnectionRefused => {
             refused()
         }
-        DialError::Connect { source, .. } => {
-            (source.to_string(), "compare the endpoint with the server's address".to_owned())
-        }
+        DialError::Connect { source, .. } => (
+            source.to_string(),
+            "check that the endpoint has the server's correct address".to_owned(),
+        ),
         DialError::NotHttp2 { .. } => hint(
             "the service at this endpoint is not etcd",
             "check that the endpoint uses the server's client port",
@@ -101,10 +102,11 @@ fn encrypted() -> (String, String) {
     if packaged.is_err_and(|error| error.kind() == ErrorKind::PermissionDenied) {
         return hint(
             &format!(
-                "the server expects TLS, and this user may not read the certificates in {DEFAULT_DIR}"
+                "the server expects TLS, and this user has no permission to read the \
+                 certificates in {DEFAULT_DIR}"
             ),
-            "use sudo, or get a certificate once, after which no flags are needed: \
-             etcd join $(sudo etcd cert token create --role client --name $USER)",
+            "use sudo, or get your own certificate, which etcdctl then uses automatically: etcd \
+             join $(sudo etcd cert token create --role client --name $USER)",
         );
     }
     hint(
@@ -127,7 +129,10 @@ fn of_handshake(error: HandshakeFailure, has_certificate: bool) -> (String, Stri
         ),
         HandshakeFailure::Certificate(word) => of_alert(&word),
         HandshakeFailure::Incompatible(word) => (
-            format!("no protocol version, cipher suite or kind of certificate in common ({word})"),
+            format!(
+                "etcdctl and the server have no protocol version, cipher suite or kind of \
+                certificate in common ({word})"
+            ),
             "check the server's --tls-min-version and --cipher-suites, and the key type of its \
              certificate"
                 .to_owned(),
@@ -148,7 +153,7 @@ fn of_distrust(why: VerifyFailure) -> (String, String) {
     match why {
         VerifyFailure::UnknownIssuer => hint(
             "the server's certificate is from a CA that is not trusted here",
-            "pass the CA's certificate with --cacert (from `etcd init`: ca.crt)",
+            "pass the CA's certificate with --cacert (`etcd init` names that file ca.crt)",
         ),
         VerifyFailure::Expired => hint(
             "the server's certificate has expired",
@@ -159,13 +164,13 @@ fn of_distrust(why: VerifyFailure) -> (String, String) {
             hint("the server's certificate is not valid yet", "check the clocks of both machines")
         }
         VerifyFailure::Name(names) if names.is_empty() => hint(
-            "the server's certificate is for another name",
+            "the server's certificate is not valid for the endpoint's host",
             "use a name from the server's certificate in the endpoint",
         ),
         VerifyFailure::Name(names) => (
             format!("the server's certificate is for {}", names.join(", ")),
-            "use one of those names in the endpoint, or issue a certificate with this name \
-             (`etcd cert renew server --san`)"
+            "use one of those names in the endpoint, or add the endpoint's host to the \
+             certificate (`etcd cert renew server --san`)"
                 .to_owned(),
         ),
         VerifyFailure::Revoked => hint(

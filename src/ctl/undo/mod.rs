@@ -33,9 +33,8 @@ pub enum UndoError {
     #[error("no key with this prefix was ever deleted; to undo other changes, pass --to-revision")]
     NeverDeleted,
     #[error(
-        "no key with this prefix was deleted after revision {compacted}, up to which the cluster \
-         has compacted its history; to go back further, pass --archive with --to-revision or \
-         --to-time"
+        "no key with this prefix was deleted after revision {compacted}, and the earlier history \
+         has been compacted; to go back further, pass --archive with --to-revision or --to-time"
     )]
     NoDeletionSince { compacted: i64 },
     #[error(
@@ -45,9 +44,9 @@ pub enum UndoError {
     )]
     TooOld { version: String },
     #[error(
-        "cannot tell which deletion to undo: the newest, at revision {revision}, ends \
-         a long series of revisions that revert each other, and may itself come from \
-         `etcdctl undo`: pass --to-revision"
+        "cannot tell which deletion to undo: the newest deletion (revision {revision}) may \
+         itself be the result of `etcdctl undo`, because many revisions before it revert each \
+         other: pass --to-revision"
     )]
     Alternating { revision: i64 },
     #[error(

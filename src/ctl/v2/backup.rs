@@ -28,8 +28,8 @@ pub(super) static COMMAND: Command = Command {
         KEY.spec,
     ],
     required: &[BACKUP_DIR.spec, DATA_DIR.spec],
-    description: "The member may be running. The copy keeps the member's identity: start the \
-         copy with --force-new-cluster.",
+    description: "You do not need to stop the member. The copy keeps the member's identity: \
+        start the copy with --force-new-cluster.",
     run: Some(|command, parsed, _| {
         command.check(parsed).map_err(|why| Failure::new(ExitKind::Error, why))?;
         with_private_umask(backup, parsed)

@@ -50,9 +50,9 @@ pub(super) static LS: Command = Command {
 };
 
 const SWAP_WITH_INDEX: Flag<i64> =
-    Flag::new("swap-with-index", "only if the key was last changed at this index");
+    Flag::new("swap-with-index", "set the key only if it was last changed at this index");
 const SWAP_WITH_VALUE: Flag<String> =
-    Flag::new("swap-with-value", "only if the key has this value");
+    Flag::new("swap-with-value", "set the key only if it has this value");
 
 pub(super) static SET: Command = Command {
     flags: &[SWAP_WITH_INDEX.spec, SWAP_WITH_VALUE.spec, TTL.spec],
@@ -106,8 +106,9 @@ const DIR: Flag<bool> = Flag::new("dir", "remove an empty directory too");
 const RECURSIVE: Flag<bool> =
     Flag::new("recursive", "remove a directory and all its contents").short('r');
 const WITH_INDEX: Flag<i64> =
-    Flag::new("with-index", "only if the key was last changed at this index");
-const WITH_VALUE: Flag<String> = Flag::new("with-value", "only if the key has this value");
+    Flag::new("with-index", "remove the key only if it was last changed at this index");
+const WITH_VALUE: Flag<String> =
+    Flag::new("with-value", "remove the key only if it has this value");
 
 pub(super) static RM: Command = Command {
     flags: &[DIR.spec, RECURSIVE.spec, WITH_INDEX.spec, WITH_VALUE.spec],

@@ -58,7 +58,7 @@ static ETCDCTL: Tool = Tool {
     show_usage: |command, _| show_help(&help::render(command)),
     hint: |word| {
         UNSERVED.contains(&word).then_some(
-            "users and roles of API version 2 are not served; to manage users and roles of \
+            "users and roles of API version 2 are not supported; to manage users and roles of \
              version 3, unset ETCDCTL_API",
         )
     },

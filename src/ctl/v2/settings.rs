@@ -26,7 +26,7 @@ flags! { pub(super) GLOBAL;
     DISCOVERY_SRV_NAME: String = "discovery-srv-name", "service name to query with --discovery-srv";
     ENDPOINT: String = "endpoint", "older name of --endpoints";
     ENDPOINTS: String = "endpoints",
-        "URLs of members, separated by commas; defaults to ports 2379 and 4001 of 127.0.0.1";
+        "comma-separated member URLs; defaults to 127.0.0.1:2379 and 127.0.0.1:4001";
     INSECURE_DISCOVERY: bool = "insecure-discovery", "accept SRV records of endpoints without TLS";
     KEY_FILE: String = "key-file", "private key of --cert-file";
     NO_SYNC: bool = "no-sync",
@@ -38,7 +38,7 @@ flags! { pub(super) GLOBAL;
     TOTAL_TIMEOUT: Duration = "total-timeout",
         "total timeout of a request across all members; does not apply to watches", default("5s");
     USERNAME: String = "username",
-        "username[:password] for a Go etcd server; prompts for a password that is left out", short('u');
+        "username[:password] (Go etcd servers only); prompts if the password is omitted", short('u');
 }
 
 /// Fills unset flags from their variables, such as `--ca-file` from `ETCDCTL_CA_FILE`. Some flags

@@ -17,7 +17,8 @@ use etcd_net::client::v2::target;
 
 const AFTER_INDEX: Flag<i64> =
     Flag::new("after-index", "begin with the first change after this index");
-const RECURSIVE: Flag<bool> = Flag::new("recursive", "watch all keys below KEY too").short('r');
+const RECURSIVE: Flag<bool> =
+    Flag::new("recursive", "also watch all keys under the directory KEY").short('r');
 
 const FOREVER: Flag<bool> = Flag::new("forever", "continue until interrupted").short('f');
 

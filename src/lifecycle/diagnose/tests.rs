@@ -125,9 +125,9 @@ fn an_interrupted_repair_is_completed() {
     check(
         &machine(Some(OURS)),
         &[cluster.clone()],
-        "set-aside directory, and the member will join as member 4",
+        "set-aside/ in the data directory, and the member will join as member 4",
     );
-    check(&machine(None), &[cluster], "only needs to start");
+    check(&machine(None), &[cluster], "only need to start");
 }
 
 #[test]

@@ -21,8 +21,8 @@ pub enum TlsError {
     #[error("{what} {path}: {detail}")]
     Content { what: &'static str, path: PathBuf, detail: String },
     #[error(
-        "the key in {key} does not belong to the certificate in {cert}: issue both together, or \
-         name a matching pair"
+        "the key in {key} does not belong to the certificate in {cert}: specify a matching pair, \
+         or issue a new certificate and key"
     )]
     KeyMismatch { key: PathBuf, cert: PathBuf },
     #[error(
@@ -34,7 +34,10 @@ pub enum TlsError {
     LooseMode { key: PathBuf, mode: u32 },
     /// The certificate has expired or is not valid yet. Only a reload fails on this; a start merely
     /// warns, as etcd does.
-    #[error("the certificate in {path} is not valid now: {detail}; the certificate in use is kept")]
+    #[error(
+        "the certificate in {path} is not valid now: {detail}; the previously loaded \
+        certificate stays in use"
+    )]
     NotValidNow { path: PathBuf, detail: String },
     #[error("min version ({min}) is greater than max version ({max})")]
     Versions { min: &'static str, max: &'static str },
@@ -54,15 +57,15 @@ pub enum TlsError {
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
     #[error(
-        "socket {number} ({name:?}) of the service manager cannot be used: {source}; declare it \
-         with ListenStream="
+        "socket {number} ({name:?}) from the service manager cannot be used: {source}; declare \
+         it with ListenStream="
     )]
     NoSocket { number: usize, name: String, source: std::io::Error },
     /// A socket inherited from systemd matches no configured listen URL.
     #[error(
-        "socket {number} ({name:?}) at {address} of the service manager matches no listen URL: \
-         give the socket the address of a listen URL, or the URL's port and \
-         FileDescriptorName=client or peer"
+        "socket {number} ({name:?}) at {address}, passed by the service manager, matches no \
+         listen URL: bind the socket to the address of a listen URL, or use the URL's port and \
+         set FileDescriptorName=client or peer"
     )]
     Unclaimed { number: usize, name: String, address: String },
     #[error("listen {network} {address}: bind: {}", of_bind(source))]

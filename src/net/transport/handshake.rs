@@ -330,14 +330,14 @@ fn distrusted(
             ours.common_name
         ),
         _ if !sni.is_empty() && !ours.has_dns_name(sni) => format!(
-            "the client asked for {sni:?}, and {names}: use one of these in its endpoint, or add the \
-             name to the certificate"
+            "the client asked for {sni:?}, but {names}: use one of these names in the client's \
+             endpoint, or add the requested name to the certificate"
         ),
         _ if !sni.is_empty() => format!("the client does not trust this server: {advice}"),
         // Clients that connect to an IP address send no SNI (RFC 6066, section 3).
         _ => format!(
             "the client does not trust this server: {advice}; or the client connects to an \
-             address that the certificate lacks: {names}"
+             address that is not listed in the certificate: {names}"
         ),
     };
     format!("remote error: tls: bad certificate; {why} ({error})")

@@ -76,12 +76,12 @@ impl Metrics {
             ),
             overdue: registry.gauge_vec(
                 "etcd_rs_tls_certificate_overdue_timestamp_seconds",
-                "When a certificate or CA in use is overdue for renewal, in Unix seconds.",
+                "The Unix time after which a certificate or CA in use is overdue for renewal.",
                 &["file", "kind"],
             ),
             not_after: registry.gauge_vec(
                 "etcd_rs_tls_certificate_not_after_timestamp_seconds",
-                "The expiry time of a certificate, CA or revocation list in use, Unix seconds.",
+                "The Unix time at which a certificate, CA or revocation list in use expires.",
                 &["file", "kind"],
             ),
             exposed: registry.exposed_keys(),
@@ -94,8 +94,7 @@ impl Metrics {
             clients: ClientExpiries::new(registry),
             plaintext: registry.gauge_vec(
                 "etcd_rs_network_plaintext_listeners",
-                "The number of listeners that other machines reach without encryption, by \
-                 listener.",
+                "The number of unencrypted listeners that other machines can reach, by listener.",
                 &["listener"],
             ),
         }

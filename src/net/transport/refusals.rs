@@ -37,10 +37,10 @@ reasons! {
     /// Why a request was refused.
     Refusal {
         Alarms "alarms" "disarm alarms that no longer apply",
-        Http2 "http2" "configure the client to send smaller headers, and obey --max-concurrent-streams",
+        Http2 "http2" "configure the client to send smaller headers and to obey --max-concurrent-streams",
         JsonRequests "json_requests" "raise --max-concurrent-streams",
         Logins "logins" "configure clients to reuse their tokens or log in by certificate",
-        Memory "memory" "configure the client to send less at once, or use more connections and members",
+        Memory "memory" "send less data concurrently, or spread requests over more connections and members",
         Overload "overload" "find the busiest client with etcdctl top, and check the disk",
         PrefixQuota "prefix_quota" "delete keys, or raise the quota with etcdctl limit set",
         RateLimit "rate_limit" "slow the client down, or raise its limit with etcdctl limit set",
@@ -48,8 +48,8 @@ reasons! {
         ResponseSize "response_size" "paginate reads, and enable fragmentation on watches",
         SlowReader "slow_reader" "check the client and its network, or paginate reads",
         SlowRequest "slow_request" "check the client and its network",
-        Space "space" "free disk space, compact or raise --quota-backend-bytes; disarm the alarm",
-        Tools "tools" "run fewer etcdctl top, du and ls commands at a time",
+        Space "space" "free disk space, compact, or raise --quota-backend-bytes; then disarm the alarm",
+        Tools "tools" "run fewer etcdctl top, etcdctl du and etcdctl ls commands at the same time",
         TxnOps "txn_ops" "split the transaction, or raise --max-txn-ops",
         Users "users" "delete unused users, roles and permissions",
     }
@@ -59,7 +59,7 @@ reasons! {
     /// Why the server closed a connection.
     Closure {
         Connections "connections" "raise the limit of open files (LimitNOFILE), or add members",
-        Handshake "handshake" "unless this is a port probe, check the client's CPU and network",
+        Handshake "handshake" "check the client's CPU and network, unless the client only probes the port",
         Idle "idle" "configure the client to close idle connections sooner",
         Keepalive "keepalive" "check the client and its network, or raise --grpc-keepalive-timeout",
         Pings "pings" "configure the client to ping less often, or lower --grpc-keepalive-min-time",

@@ -102,7 +102,7 @@ fn reason_to_regenerate(
         return Some("no certificate exists yet");
     };
     if mode.permissions().mode() & 0o007 != 0 {
-        return Some("other users could read the key");
+        return Some("the key file was accessible to other users");
     }
     if mode.permissions().mode() & 0o070 != 0 {
         // Kubernetes's `fsGroup` makes every file group-accessible at each mount, so just restore
@@ -169,7 +169,10 @@ mod tests {
         let broken = ensure(dir, &["::1"], NOW + YEAR);
         assert_eq!(broken.made_because, Some("the key on disk has an unsupported type"));
         fs::set_permissions(dir.join("key.pem"), fs::Permissions::from_mode(0o644)).unwrap();
-        assert_eq!(ensure(dir, &["::1"], NOW).made_because, Some("other users could read the key"));
+        assert_eq!(
+            ensure(dir, &["::1"], NOW).made_because,
+            Some("the key file was accessible to other users")
+        );
     }
 
     #[test]

@@ -68,7 +68,7 @@ pub enum CertError {
     #[error(
         "the CA keys in {path} no longer match the CAs that this machine trusts; if the CAs were \
          replaced on another machine, run `etcd cert token create --role member --name NAME \
-         --can-issue` there, and `etcd join TOKEN` here"
+         --can-issue` on that machine, then `etcd join TOKEN` on this machine"
     )]
     Superseded { path: PathBuf },
     #[error(
@@ -79,9 +79,9 @@ pub enum CertError {
     Retired { path: PathBuf },
     /// Another rotation would lock out clients that still trust only an older root CA.
     #[error(
-        "clients that were not given a new ca.crt when the CAs were last replaced would be \
-         locked out: {names}; before you repeat the command, give them ca.crt and reissued \
-         certificates"
+        "another CA rotation would lock out these clients, which did not get the new ca.crt \
+         after the last rotation: {names}; give them ca.crt and reissued certificates, then \
+         repeat the command"
     )]
     ShutOut { names: String },
     #[error("{name:?} cannot be the name of a certificate: {detail}")]

@@ -227,8 +227,8 @@ pub(super) fn read_public(path: &Path) -> Result<Option<String>, CertError> {
 
 fn not_public(path: &Path) -> CertError {
     let detail = "the file contains something other than certificates or revocation lists, so it \
-        is not copied to where other users can read it; check its contents, and whether somebody \
-        put a link there";
+        is not copied to a location that other users can read; check the file's contents, and \
+        whether somebody replaced the file with a link";
     CertError::Content { what: path.display().to_string(), detail: detail.to_owned() }
 }
 

@@ -137,7 +137,8 @@ impl Admission<'_> {
         if let Some((host, owner)) = hosts.iter().find_map(|host| Some((host, self.owner(host)?))) {
             return Err(format!(
                 "{host} is an address of the member {:?}; if both members share the address, run \
-                 `etcd cert names add {host}`, or create a token that lists it with --san",
+                 `etcd cert names add {host}`, or create a token that lists the address with \
+                 --san",
                 owner.name
             ));
         }

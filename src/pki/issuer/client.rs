@@ -235,7 +235,9 @@ impl EnrolClient {
         let roots = CertificateInfo::from_pem("the root", &message.root)?;
         // During a CA rotation there are two roots, and the pinned one may be either.
         if !roots.iter().any(|info| sha256(&info.spki) == self.address.root) {
-            return Err(invalid("the issuer's root CA does not match the pinned fingerprint"));
+            return Err(invalid(
+                "the issuer's root CA does not match the fingerprint that this machine expects",
+            ));
         }
         read_trust(message, role == Role::Member)
     }
@@ -368,8 +370,8 @@ fn explain(url: &Url, error: &DialError) -> String {
     )) = error.handshake()
     {
         return format!(
-            "{url} is not the expected issuer: its certificate chain does not lead to the \
-             pinned root ({error}); nothing was sent to it"
+            "{url} is not the expected issuer: its certificate chain does not lead to the root \
+             CA that this machine expects ({error}); nothing was sent to it"
         );
     }
     format!("{url}: {error}")

@@ -225,7 +225,7 @@ fn a_standby_is_never_promoted_blocks_no_join_and_takes_over() {
     second.start();
     let id = standby.id_in(&first.wait_for_learners(2, 1));
     assert!(first.as_admin(&format!("member promote {id}")).stderr.contains("is a standby"));
-    assert_says(&standby.etcd("rejoin").good(), &["need no change"]);
+    assert_says(&standby.etcd("rejoin").good(), &["neither needs repair"]);
     standby.stop_member();
     fs::remove_dir_all(standby.file("far.etcd")).unwrap();
     assert_refused(&standby.etcd("recover --force --yes"), "holds no data");
@@ -298,8 +298,8 @@ fn after_all_machines_are_lost_clients_keep_their_certificates_and_their_revocat
     assert_refused(&new.etcd(&format!("recover {backup} --yes")), "etcd init");
     assert_says(&new.etcd("cert init --config-out=etcd.conf.yml").good(), &["etcd recover BACKUP"]);
     new.start();
-    new.exits_with("lacks that cluster's data");
-    assert_refused(&new.etcd("recover --yes"), "lacks that cluster's data");
+    new.exits_with("data is still missing");
+    assert_refused(&new.etcd("recover --yes"), "data is still missing");
     assert_refused(&new.etcd(&format!("recover {empty} --yes")), "the backup is empty");
     assert_says(
         &new.etcd(&format!("recover {backup} --yes")).good(),

@@ -72,7 +72,7 @@ fn a_backup_of_a_member_without_ca_keys_brings_back_trust_names_and_policy() {
 
     let mut new = Machine::new("m1");
     let recover = recovery(&new, &backup, &root_key(&first));
-    assert_refused(&new.etcd(&recover), "a member may still be running");
+    assert_refused(&new.etcd(&recover), "that member may still be running");
     first.power_off();
     second.power_off();
     assert_refused(&second.etcd(&recover), "this machine's cluster has other members");

@@ -30,10 +30,7 @@ fn the_units_connect_by_the_settings_of_the_member_also_after_auth_init() {
     let mut backup = backup_unit::command(&home.join("backups"));
     backup.args(TIMEOUTS).env("SYSTEMD_UNIT_PATH", home);
     let refused = run(&mut backup);
-    assert!(
-        refused.stderr.contains("in its own configuration from etcdctl; set ETCDCTL_"),
-        "{refused:?}"
-    );
+    assert!(refused.stderr.contains("in the member's configuration; set ETCDCTL_"), "{refused:?}");
 
     pki.issue("server", Purpose::Peer, &[host], valid());
     run(&mut backup).good();

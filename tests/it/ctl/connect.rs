@@ -85,7 +85,7 @@ ETCDCTL_ENDPOINTS=[https://127.0.0.1:3379] # follows from /etc/etcd/pki
 ETCDCTL_KEY=/etc/etcd/pki/clients/admin.key # follows from /etc/etcd/pki
 bar
 hint: https://127.0.0.1:3379: the server's certificate is from a CA that is not trusted here; \
-pass the CA's certificate with --cacert (from `etcd init`: ca.crt)
+pass the CA's certificate with --cacert (`etcd init` names that file ca.crt)
 Error: context deadline exceeded
 ETCDCTL_ENDPOINTS=[127.0.0.1:2379] # default
 ";

@@ -199,7 +199,7 @@ fn an_activated_socket_without_a_matching_url_is_refused() {
         "
 ",
     );
-    let wanted = format!("at {address} of the service manager matches no listen URL");
+    let wanted = format!("at {address}, passed by the service manager, matches no listen URL");
     assert!(text.contains(&wanted), "{text}");
 }
 

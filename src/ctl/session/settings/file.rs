@@ -82,7 +82,9 @@ pub(crate) fn parse(path: &Path, text: &str, settings: &mut Vec<Entry>, errors: 
     let entries = match yaml::parse(text) {
         Ok(Node { content: Content::Map(entries), .. }) => entries,
         Ok(node) if node.is_null() => return,
-        Ok(node) => return report(node.line, "the file must consist of keys and values"),
+        Ok(node) => {
+            return report(node.line, "the file must consist of keys and values (a YAML mapping)");
+        }
         Err(error) => return report(error.line, &format!("this is not YAML: {}", error.text)),
     };
     for (index, (key, line, node)) in entries.iter().enumerate() {

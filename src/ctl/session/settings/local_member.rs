@@ -74,7 +74,10 @@ fn over_tls(
     let chain = certificates_in(served);
     let url = urls.iter().find(|url| chain.first().is_some_and(|own| own.is_for(url.host())));
     let url = url.ok_or_else(|| {
-        format!("the server certificate {} is valid for none of the client URLs", served.display())
+        format!(
+            "the server certificate {} is not valid for any of the member's client URLs",
+            served.display()
+        )
     })?;
     let mut values = vec![(ENDPOINTS.name, url.to_string())];
     let root = Some(Layout::of(files::parent(served)).root());
@@ -108,8 +111,8 @@ fn client_pair(config: &Config) -> Result<Files, String> {
             && (port.allowed_cn.is_empty() || port.allowed_cn.contains(&leaf.common_name))
             && (hosts.is_empty() || hosts.iter().any(|host| leaf.is_for(host)))
     };
-    let mut why = "the member demands a client certificate, but would accept none of the \
-         certificates in its own configuration from etcdctl"
+    let mut why = "the member demands a client certificate, and etcdctl found no suitable \
+        certificate in the member's configuration"
         .to_owned();
     for pair in admin.into_iter().chain(own.flatten()) {
         let chain = certificates_in(&pair.certificate);

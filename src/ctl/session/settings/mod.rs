@@ -27,7 +27,7 @@ use etcd_config::stack::{Entry, Layer, Origin, Stack};
 
 pub(crate) const SERVICE: Flag<bool> = Flag::new(
     "service",
-    "unless endpoints are set, read the endpoints and the TLS files from etcd.service",
+    "read the endpoints and TLS files from etcd.service if no endpoints are set",
 );
 
 /// If any of these flags is set, `etcdctl` does not use this machine's certificates by default.
@@ -113,7 +113,8 @@ fn connection_defaults(
     root: &Path,
 ) -> Result<Vec<Entry>, Failure> {
     const REMEDY: &str = "set ETCDCTL_ENDPOINTS, ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY in \
-        /etc/etcd/backup.conf or /etc/etcd/archive.conf, with files that the unit's user can read";
+        /etc/etcd/backup.conf or /etc/etcd/archive.conf; the backup or archive service must be \
+        able to read the TLS files";
     let is_set = |names: &[&str]| configured.iter().any(|entry| names.contains(&entry.key));
     let usual =
         if is_set(&CONNECTION) { Vec::new() } else { local_certificates::find(environment, root) };

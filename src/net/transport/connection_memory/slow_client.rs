@@ -17,8 +17,8 @@ const MIN_PROGRESS: usize = 640 << 10;
 const EVICTION: Duration = Duration::from_secs(1);
 
 /// The limit, as the log states it.
-pub(in crate::transport) const SLOW_READER: &str = "the client read less than 64 KiB/s for 10 s while other calls waited for the memory that its \
-     responses occupy";
+pub(in crate::transport) const SLOW_READER: &str = "the client read less than 64 KiB/s for 10 s \
+    while other calls waited for the memory held by this client's unread responses";
 
 impl Allowance {
     pub(super) fn release_sent(&self, bytes: usize) {

@@ -220,7 +220,9 @@ impl Http2Connection {
         if self.early_resets.add(Instant::now()) && !std::mem::replace(&mut self.is_dismissed, true)
         {
             let max = self.early_resets.max;
-            Closure::RapidReset.report(&format_args!("more than {max} streams were reset early"));
+            Closure::RapidReset.report(&format_args!(
+                "the client reset more than {max} streams right after opening them"
+            ));
             self.protocol.abrupt_shutdown(Reason::ENHANCE_YOUR_CALM);
         }
     }

@@ -57,7 +57,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PingPolicy<S> {
         if counter.strikes > MAX_STRIKES && self.goaway.is_none() {
             let interval = counter.interval;
             Closure::Pings.report(&format_args!(
-                "the client sent pings less than {interval:?} apart, or without an active request"
+                "the client sent pings less than {interval:?} apart, or pinged while no request \
+                 was active"
             ));
             self.goaway = Some(goaway_frame(counter.newest));
         }

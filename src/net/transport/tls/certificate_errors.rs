@@ -7,8 +7,8 @@ use x509_parser::asn1_rs::{FromDer, Oid};
 
 use super::chain::Refusal;
 
-const VERIFIED: &str = "have the certificate signed with SHA-256, SHA-384 or SHA-512 by an RSA key or an ECDSA key on P-224, \
-    P-256, P-384 or P-521, or by an Ed25519 key";
+const VERIFIED: &str = "have the certificate signed with SHA-256, SHA-384 or SHA-512 by an RSA \
+    or ECDSA (P-224, P-256, P-384, P-521) key; Ed25519 signatures are also supported";
 
 /// The text for a handshake that failed on a certificate error which [`describe`] knows.
 pub(crate) fn of_handshake(error: &io::Error) -> Option<String> {

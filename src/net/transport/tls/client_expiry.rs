@@ -42,16 +42,16 @@ impl ClientExpiries {
     pub(crate) fn new(registry: &Registry) -> Self {
         let first = registry.gauge_vec(
             "etcd_rs_tls_client_certificate_first_not_after_timestamp_seconds",
-            "The earliest expiry time of the certificates that clients presented in the last day, \
-             by listener, Unix seconds; zero when there was none. Certificates issued for less \
-             than four weeks do not count.",
+            "The earliest expiry time of the certificates that clients presented in the last \
+             day, in Unix seconds, by listener; zero if no certificate was presented. \
+             Certificates issued for less than four weeks do not count.",
             &["listener"],
         );
         let left = registry.gauge_vec(
             "etcd_rs_tls_client_certificate_first_expires_in_seconds",
-            "The seconds until the first certificate that clients presented in the last day \
-             expires, by listener; negative once it has expired. Certificates issued for less \
-             than four weeks do not count.",
+            "The shortest remaining lifetime, in seconds, among the client certificates seen in \
+             the last day, by listener; negative after expiry. Certificates issued for less than \
+             four weeks do not count.",
             &["listener"],
         );
         Self { first, left, known: Arc::default() }

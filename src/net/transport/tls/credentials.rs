@@ -272,7 +272,7 @@ impl Credentials {
             tracing::warn!(
                 serials = forgotten.join(","),
                 "a newer revocation list no longer includes these certificates: if the list was \
-                 created from a backup, revoke them again"
+                 created from a backup, revoke the certificates again"
             );
         }
         self.inner.live.send_replace(live);

@@ -372,7 +372,8 @@ pub(crate) fn keep(tls: &Tls, list: &RevocationList) -> io::Result<()> {
     if list.is_permanent && tls.crl_file.is_some() {
         tracing::warn!(
             %error,
-            "storing a revocation list in the data directory, where proxies and `etcd cert` do not see it"
+            "cannot update the CRL file, so the revocation list is stored in the data directory; \
+             proxies and `etcd cert` will not see this list"
         );
     }
     let mut kept = kept(path);

@@ -39,9 +39,9 @@ pub async fn check(certificate: &CertificateInfo, remote: &str) -> Result<(), St
         }
     };
     Err(format!(
-        "tls: {:?} does not match any of DNSNames {dns_names:?}{reverse}, nor of the addresses \
-         {ip_addresses:?}; name the address or its host in the certificate, or set \
-         --peer-skip-client-san-verification",
+        "tls: {:?} does not match any of DNSNames {dns_names:?}{reverse}, or any of the IP \
+         addresses {ip_addresses:?}; add the peer's address or host name to the peer's \
+         certificate, or set --peer-skip-client-san-verification",
         address.to_string()
     ))
 }

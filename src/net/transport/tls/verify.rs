@@ -68,7 +68,8 @@ impl Rules {
             if !self.allowed_cn.contains(&name) {
                 let allowed = &self.allowed_cn;
                 let reason = format!(
-                    "the certificate's common name {name:?} is not among the allowed {allowed:?}"
+                    "the certificate's common name {name:?} is not among the allowed names \
+                     {allowed:?}"
                 );
                 return Err(refuse(&reason));
             }
@@ -77,8 +78,8 @@ impl Rules {
             let CertificateInfo { dns_names, ip_addresses, .. } = read(leaf)?;
             let allowed = &self.allowed_hostname;
             return Err(refuse(&format!(
-                "the certificate is valid for {dns_names:?} and {ip_addresses:?}, but for none of the \
-                 allowed {allowed:?}"
+                "the certificate is valid for {dns_names:?} and {ip_addresses:?}, but for none \
+                 of the allowed host names {allowed:?}"
             )));
         }
         Ok(())
@@ -166,8 +167,8 @@ impl ClientVerifier {
         };
         note(|peer| {
             peer.refusal = Some(format!(
-                "tls: failed to verify certificate: x509: certificate signed by an unknown authority; \
-                 it was issued by {issuer:?} (key id {}), trusted are {}",
+                "tls: failed to verify certificate: x509: certificate signed by an unknown \
+                 authority; it was issued by {issuer:?} (key id {}), but the trusted CAs are {}",
                 issuer_key_id.map_or_else(|| "not given".to_owned(), |id| hex(&id)),
                 self.trusted
             ));

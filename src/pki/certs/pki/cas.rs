@@ -98,8 +98,8 @@ impl Pki {
             let root = root.ok_or_else(|| CertError::NoCa {
                 path: self.cas.root_key(),
                 detail:
-                    "temporarily copy the root CA's private key back to that path, and repeat the \
-                     command"
+                    "temporarily copy the root CA's private key back to the missing file's path, \
+                     and repeat the command"
                         .to_owned(),
             })?;
             root.subordinate(&issuing_name(side, &key.mark()), validity, key)
@@ -157,7 +157,7 @@ impl Pki {
             (Some(own), Some(root)) if !own.names_issuer(&root) => Err(CertError::Exists {
                 path: certificate.to_owned(),
                 detail: format!(
-                    "was signed by {:?}, not by {:?}; --force replaces all CAs",
+                    "was signed by {:?}, not by the root CA {:?}; --force replaces all CAs",
                     own.issuer, root.subject
                 ),
             }),

@@ -331,7 +331,7 @@ impl Layout {
         if file.metadata().map_err(to_error)?.uid() != owner.uid {
             let detail = format!(
                 "the path does not belong to the owner of {}; check whether somebody replaced it \
-                 with a link, and otherwise change its owner",
+                 with a link; if nobody did, correct the file's owner",
                 self.dir.display()
             );
             return Err(CertError::Content { what, detail });

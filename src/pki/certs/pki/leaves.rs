@@ -92,8 +92,8 @@ impl Pki {
             (_, Some(key)) if !key.satisfies(self.key_type) => {
                 return Err(CertError::Exists {
                     path: files.key.clone(),
-                    detail: "does not match --key-type; to replace the key, renew its certificate \
-                             with that flag (see `etcd cert renew --help`)"
+                    detail: "does not match --key-type; to replace the key, pass --key-type when \
+                        you renew the certificate (see `etcd cert renew --help`)"
                         .to_owned(),
                 });
             }

@@ -138,7 +138,7 @@ impl Pki {
         if found.permissions().mode() & 0o077 != 0 {
             let detail = format!(
                 "other users can access this directory, which holds the CAs' keys; {}, and \
-                 consider whether the keys were read",
+                 replace the CAs if somebody may have read the keys",
                 Account::owning(&found).chmod_instruction(&ca)
             );
             return Err(CertError::Content { what: ca.display().to_string(), detail });

@@ -92,9 +92,9 @@ fn check_vouched_for(
 ) -> Result<(), CertError> {
     let Some(ca) = cas.iter().find(|ca| !is_own(ca) && !more.contains(ca)) else { return Ok(()) };
     let detail = format!(
-        "this file contains the CA {:?}, which the given root key has not signed for this \
-         purpose; remove that CA from the file, or, if you trust the CA, pass your own copy of \
-         its certificate with --trust",
+        "this file contains the CA {:?}, which the given root key has not signed for use in this \
+         file; remove that CA from the file, or, if you trust the CA, pass your own copy of its \
+         certificate with --trust",
         ca.subject
     );
     Err(CertError::Content { what: path.display().to_string(), detail })

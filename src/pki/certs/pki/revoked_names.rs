@@ -121,9 +121,9 @@ impl Pki {
         }
         let kind = if has_match { "" } else { " without a known certificate" };
         let detail = format!(
-            "the list of revoked names has {count} names, and cannot hold more{kind}; nothing was \
-             revoked. Use `etcd cert list` and `etcd cert revoke SERIAL`, or `etcd cert token \
-             revoke ID`"
+            "the list of revoked names has {count} names, and cannot hold more{kind}; nothing \
+             was revoked. Instead, revoke by serial number with `etcd cert list` and `etcd cert \
+             revoke SERIAL`, or revoke a token with `etcd cert token revoke ID`"
         );
         Err(CertError::Content { what: self.layout.revoked_names().display().to_string(), detail })
     }

@@ -355,7 +355,7 @@ fn key_in(path: &Path) -> Result<Key, CertError> {
     Key::read(path)?.ok_or_else(|| CertError::NoCa {
         path: path.to_owned(),
         detail:
-            "put the key back at that path temporarily, and repeat the command; the old CA key \
+            "put the missing key file back temporarily, and repeat the command; the old CA key \
              must also sign the new CA, so that clients that trust only the old root can still \
              connect"
                 .to_owned(),

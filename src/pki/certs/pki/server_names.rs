@@ -57,7 +57,8 @@ impl ServerNames {
         })?;
         if self.0.len() >= MAX_NAMES && !self.0.contains_key(&name) {
             return Err(to_error(
-                "a cluster can have at most 128 shared server names, including removed names",
+                "a cluster can have at most 128 names added with `etcd cert names add`; removed \
+                 names still count",
             ));
         }
         Ok(self.0.entry(name).or_default())

@@ -183,7 +183,8 @@ pub fn separate_cas(dir: &Path) -> Result<Option<Step>, CertError> {
     }
     remove_tree(&from)?;
     link(&new);
-    let what = format!("the CA keys, moved from {}: the server cannot read them", from.display());
+    let what =
+        format!("the CA keys, moved from {} so that the server cannot read them", from.display());
     Ok(Some(Step::new(&to, Action::Made, what)))
 }
 

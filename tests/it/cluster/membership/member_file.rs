@@ -28,7 +28,7 @@ async fn a_sole_member_keeps_its_store_under_another_name_and_never_begins_empty
         cluster.stop(0);
     }
 
-    let both = format!("moved is empty, and this member's store is in {}", data.display());
+    let both = format!("moved is empty, but this member's store is in {}", data.display());
     exits_with(&mut cluster, 0, &["--data-dir=moved"], &both);
     std::fs::rename(data.join("member"), home.join("moved/member")).unwrap();
     cluster.launch_with(0, &["--data-dir=moved"]);

@@ -103,9 +103,9 @@ fn what_is_not_served_of_v2_says_why() {
         (["ls"].as_slice(), 4, "only with --enable-v2"),
         (&["cluster-health"], 4, "only with --enable-v2"),
         (&["member", "list"], 1, "only with --enable-v2"),
-        (&["user", "list"], 1, "users and roles of API version 2 are not served"),
-        (&["role", "add", "x"], 1, "users and roles of API version 2 are not served"),
-        (&["auth", "enable"], 1, "users and roles of API version 2 are not served"),
+        (&["user", "list"], 1, "users and roles of API version 2 are not supported"),
+        (&["role", "add", "x"], 1, "users and roles of API version 2 are not supported"),
+        (&["auth", "enable"], 1, "users and roles of API version 2 are not supported"),
     ] {
         let ended = etcdctl_v2().args(["--endpoints", &server.url()]).args(words).output().unwrap();
         assert_eq!(ended.status.code(), Some(code), "{words:?}: {ended:?}");

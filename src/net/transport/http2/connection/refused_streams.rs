@@ -15,7 +15,8 @@ use crate::transport::http2::frames::{Frames, HEADERS, Head, RST_STREAM};
 use crate::transport::refusals::Refusal;
 use crate::transport::socket::forward::forward_ends;
 
-const LIMIT: &str = "too many concurrent streams, or headers that are malformed or above 64 KiB";
+const LIMIT: &str = "the client opened too many concurrent streams, or sent headers that are \
+    malformed or above 64 KiB";
 
 /// The highest ID of a stream that h2 has yielded, or that was reported.
 #[derive(Clone, Default)]

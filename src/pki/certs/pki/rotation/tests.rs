@@ -168,7 +168,9 @@ fn the_key_of_the_old_root_is_needed() {
     let dir = tempfile::tempdir().unwrap();
     let pki = pki(dir.path());
     std::fs::remove_file(pki.layout().root_key()).unwrap();
-    assert!(pki.start_rotation(LIFE).unwrap_err().to_string().contains("put the key back"));
+    assert!(
+        pki.start_rotation(LIFE).unwrap_err().to_string().contains("put the missing key file back")
+    );
     assert_eq!(pki.trusted().unwrap(), Trusted::default());
 }
 
