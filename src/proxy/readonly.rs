@@ -44,7 +44,7 @@ pub(super) async fn admit(
     }
     let (head, body) = request.into_parts();
     let Ok(text) = to_bytes(body, max_bytes).await else {
-        let reason = format!("the request is cut off, or larger than {max_bytes} bytes");
+        let reason = format!("the request body is incomplete or larger than {max_bytes} bytes");
         return Err(refuse(&Status::invalid_argument(reason)));
     };
     match json_gateway::message(head.uri.path(), &text).map(Bytes::from) {

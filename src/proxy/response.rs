@@ -40,7 +40,7 @@ fn memory_full(full: Full) -> Status {
     Refusal::Memory.report(&full);
     Status::resource_exhausted(format!(
         "the cluster has responded, but the proxy dropped the response: {full}; send fewer \
-         concurrent requests, and read the pending responses"
+         concurrent requests, and make sure that the client reads its responses promptly"
     ))
 }
 

@@ -91,16 +91,17 @@ pub(super) fn log(towards_clients: Option<&Tls>, towards_members: Option<&Tls>) 
         Some(Some(path)) => tracing::info!(
             "client-crl-file" = %path.display(),
             "the proxy rejects the client certificates in --client-crl-file, but cannot update \
-             that file, because its directory has no issuer.json; replace the file after each \
-             revocation, unless a member updates the file"
+             that file, because no issuer.json (the addresses of the certificate issuers) is next \
+             to it; if no member keeps the revocation list current, replace the list after each \
+             revocation"
         ),
         Some(None) => tracing::warn!(
             "this proxy has no revocation list, so it serves revoked clients; specify a current \
              copy of the members' revocation list with --client-crl-file"
         ),
         None if towards_members.is_some_and(|tls| tls.cert_file.is_some()) => tracing::warn!(
-            "this proxy requires no client certificates, so it serves revoked clients and all \
-             others; set --trusted-ca-file and --client-crl-file"
+            "this proxy accepts any client without a certificate, so it also \
+             serves revoked clients; set --trusted-ca-file and --client-crl-file"
         ),
         None => {}
     }

@@ -145,8 +145,9 @@ pub(super) fn settings(config: &Config, joins_3_3: bool) -> Config {
     {
         member.enable_v2 = false;
         tracing::warn!(
-            "API version 2, which etcd 3.3 served by default, is off because it lacks the \
-             authentication that --statefulset-auth-config-map demands; --enable-v2 turns it on"
+            "API version 2 is off, although etcd 3.3 served it by default: \
+             --statefulset-auth-config-map requires authentication, which the v2 API lacks here; \
+             to serve the v2 API anyway, set --enable-v2"
         );
     }
     Config { member, ..config.clone() }
@@ -174,7 +175,11 @@ pub(super) async fn settle_v2(
     }
     let nodes = reader.count(&KeyRange::prefix(V2_PREFIX.into()));
     if nodes > 0 && !config.member.enable_v2 && !config.member.discovery_only {
-        tracing::warn!(nodes, "the store has keys of API version 2, which only --enable-v2 serves");
+        tracing::warn!(
+            nodes,
+            "the store has keys of API version 2, but that API is off; set \
+             --enable-v2 if clients need these keys"
+        );
     }
     Ok(())
 }
@@ -210,7 +215,7 @@ fn warn_of_missing(missing: &Missing, reporter: &StatusReporter) {
         "other-members" = missing.others.join("; "),
         "waiting for a majority of the voters to run etcd in Rust, which does not speak the peer \
          protocol of the Go etcd; replace the Go etcd on the next member, or start the Go etcd \
-         here again to go back"
+         here again to cancel the migration"
     );
     let go = if go.is_empty() { go } else { format!("; the Go etcd runs on {go}") };
     reporter
@@ -222,8 +227,9 @@ fn log_result(kept: &Kept, is_frozen: bool) {
         "go-data-dir" = %kept.data_dir.display(),
         "go-wal-dir" = kept.wal_dir.as_ref().map(|dir| dir.display().to_string()),
         "converted the data directory; the files of the Go etcd are kept unchanged and in \
-         plaintext, and can be removed once they are not needed; to go back with all later writes, \
-         stop every member and run `etcdutl revert` on each"
+         plaintext, and can be removed once they are not needed. To return to the Go etcd and \
+         keep the writes made since the conversion, stop every member and run `etcdutl revert` on \
+         each"
     );
     if is_frozen {
         tracing::warn!(

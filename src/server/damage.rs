@@ -68,13 +68,13 @@ impl DamageWatch {
     fn keep_metrics(&self) -> impl Future<Output = ()> + use<> {
         let help = "1 while the store of this member is known to be damaged.";
         let is_damaged = self.registry.gauge("etcd_rs_store_damaged", help);
-        let help = "The number of damaged stores that repairs have replaced and that are still kept in \
-             the set-aside directory.";
+        let help = "The number of damaged stores that are still kept in DATA-DIR/set-aside after \
+             a repair.";
         let kept = self.registry.gauge("etcd_rs_damaged_stores_set_aside", help);
-        let help = "The number of old stores kept in the set-aside directory because their data differed \
-             from the other members' data.";
+        let help = "The number of old stores kept in DATA-DIR/set-aside because their data \
+             differed from the other members' data.";
         let differing = self.registry.gauge("etcd_rs_differing_stores_set_aside", help);
-        let help = "The number of old stores kept in the set-aside directory because they come from a \
+        let help = "The number of old stores kept in DATA-DIR/set-aside because they come from a \
              different bootstrap or restore than the cluster.";
         let foreign = self.registry.gauge("etcd_rs_foreign_stores_set_aside", help);
         let data_dir = self.config.member.data_dir.clone();

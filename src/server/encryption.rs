@@ -27,16 +27,16 @@ pub(super) fn apply(
             "rewrote the store; all its files now use the new encryption settings"
         );
     }
-    let help = "Whether or not the store of this member is fully encrypted with the named master \
-        key. 1 is yes, 0 is plaintext.";
+    let help = "1 if this member's store is encrypted with the master key in the label \
+         master_key_id, 0 if the store is not encrypted.";
     let id = data_dir.master_key_id();
     // A directory that cannot be listed is no reason not to serve.
     let others = id.and_then(|id| set_aside_under_other_keys(data_dir.root(), id).ok());
     for store in others.unwrap_or_default() {
         tracing::warn!(
             dir = %store.display(),
-            "an old store in the set-aside directory is in plaintext or encrypted with another \
-             key: delete the old store once you no longer need it"
+            "an old copy of this member's data, kept in the subdirectory set-aside/, is in \
+             plaintext or encrypted with another key: delete the copy once you no longer need it"
         );
     }
     registry

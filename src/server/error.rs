@@ -66,8 +66,8 @@ pub enum ServerError {
     },
     /// The start has failed, and the server's user cannot use some of the files that it writes.
     #[error(
-        "{source}. Some of this member's files belong to another user, as they do after root has \
-         run the server: as root, run `{chown}`, and start it again"
+        "{source}. Some of this member's files belong to another user, probably because etcd was \
+         once run as root. To fix this, as root, run `{chown}`, and start etcd again"
     )]
     ForeignFiles {
         /// Why the start has failed.

@@ -55,7 +55,8 @@ impl<'a> Hints<'a> {
 
     pub(super) fn after_removal(&self) -> Option<String> {
         self.say(
-            "to move the old data to the set-aside directory and make this machine a member again",
+            "to keep the old data in the subdirectory set-aside/ and make this machine a member \
+             again",
             &Advice::Rejoin,
         )
     }
@@ -68,9 +69,9 @@ impl<'a> Hints<'a> {
     ) -> Option<String> {
         match obstacle {
             Obstacle::Unreachable { .. } if has_member_file => Some(
-                "members that are also waiting to rejoin do not respond; if all members have lost \
-                 their data, restore a backup on each, or delete each machine's membership record \
-                 (--member-file) to start an empty cluster"
+                "the other members may be unreachable because they are waiting to rejoin too; if \
+                 all members have lost their data, restore a backup on each, or delete each \
+                 machine's membership record (--member-file) to start an empty cluster"
                     .to_owned(),
             ),
             Obstacle::NoHealthyQuorum | Obstacle::KeepsDiffering { .. } | Obstacle::NoRoom => {
@@ -109,7 +110,7 @@ impl<'a> Hints<'a> {
     fn for_system_error(&self, error: &ServerError) -> Option<String> {
         match system_error(error)? {
             ErrorKind::ReadOnlyFilesystem if self.installation.is_packaged() => Some(format!(
-                "the unit lets the service write only to its own directories; to allow another \
+                "the systemd unit lets etcd write only to its own directories; to allow another \
                  directory, {}",
                 self.installation.how_to_allow_writes()?
             )),

@@ -88,10 +88,10 @@ pub(super) async fn warn_if_moved(config: &Config, node: &Node) {
         if !members.is_empty() {
             tracing::warn!(
                 "local-member-id" = %node.id(),
-                "this member is not in the member list of its data directory; unless it has just \
-                 joined or was removed, the member/ subdirectory was moved here without its \
-                 format file: copy the file `format` from the original data directory to \
-                 member/format"
+                "this member is not in the member list of its data directory. This is normal if \
+                 the member has just joined or was removed. Otherwise, the member/ subdirectory \
+                 was moved here without its format file: copy the file `format` from the original \
+                 data directory to member/format"
             );
         }
         return;
@@ -106,8 +106,9 @@ pub(super) async fn warn_if_moved(config: &Config, node: &Node) {
             "peer-urls-of-this-start" = moved.to,
             "tell-the-cluster" = moved.command,
             hint,
-            "the member list has other peer URLs than this member's settings, and other members \
-             use the list; if the configured URLs are right, update the member list"
+            "this member's configured peer URLs differ from its URLs in the member list, which \
+             the other members connect to; if the configured URLs are right, update the member \
+             list"
         );
     }
 }
@@ -116,8 +117,8 @@ pub(super) async fn warn_if_moved(config: &Config, node: &Node) {
 pub(super) async fn show_if_moved(config: &Config, node: &Node, registry: &Registry) {
     let Some(own) = node.members().into_iter().find(|it| it.id == node.id()) else { return };
     let Some(moved) = peer_url_mismatch(config, own.id, &own.peer_urls).await else { return };
-    let help = "The peer URLs in the member list and in the settings, if they differed at startup. \
-         Always 1.";
+    let help = "Present if this member's configured peer URLs differed from the member list at \
+         startup; the labels show both. Always 1.";
     let urls = registry.gauge_vec("etcd_rs_moved_info", help, &["listed", "configured"]);
     urls.with_label_values(&[&own.peer_urls.join(","), &moved.to]).set(1);
 }

@@ -46,7 +46,11 @@ impl<'a> Reloader<'a> {
             Ok(loaded) => loaded,
             Err(exit) => {
                 let error = exit.stderr.trim();
-                tracing::error!(error, "kept the log level: the new configuration cannot be used");
+                tracing::error!(
+                    error,
+                    "kept the log level: the reloaded configuration is invalid \
+                     or unreadable"
+                );
                 return false;
             }
         };
@@ -76,7 +80,8 @@ impl<'a> Reloader<'a> {
         let errors: Vec<_> =
             self.credentials.iter().filter_map(|credential| credential.reload().err()).collect();
         for error in &errors {
-            tracing::error!(%error, "kept the old certificates: the new ones cannot be used");
+            tracing::error!(%error, "kept the old certificates: the new certificate files are \
+                 invalid or unreadable");
         }
         errors.is_empty()
     }

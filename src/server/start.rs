@@ -199,7 +199,9 @@ async fn enter_cluster(
         Some(pod) => pod.check_history(node).await.map_err(ServerError::Failed),
         // The others were silent when the start asked them. The service manager repeats a failed start.
         None if rejoins && node.removed().now_or_never().is_some() => Err(ServerError::Failed(
-            "the cluster has removed this member's ID, so the member must restart to rejoin".into(),
+            "this member was removed from the cluster; etcd exits now, and will try to rejoin at \
+             the next startup"
+                .into(),
         )),
         None => Ok(()),
     }

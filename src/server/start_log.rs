@@ -87,9 +87,9 @@ pub(super) fn go_etcd_data(config: &Config, contents: &Contents) {
     if contents.store().is_some() && go_etcd_data::has_log(root) {
         tracing::warn!(
             "data-dir" = %root.display(),
-            "the Go etcd has run on this directory without --wal-dir, and created an empty store \
-             in member/wal and member/snap; what clients wrote to that store is not in this \
-             member's store"
+            "the Go etcd has run on this directory without --wal-dir, and created a separate, \
+             empty store in member/wal and member/snap; this member does not have any keys that \
+             clients wrote during that run"
         );
     }
     // A joining member receives all data from the cluster.
@@ -98,8 +98,8 @@ pub(super) fn go_etcd_data(config: &Config, contents: &Contents) {
         tracing::warn!(
             "data-dir" = %std::path::absolute(root).unwrap_or_else(|_| root.clone()).display(),
             found = %old.display(),
-            "creating an empty store, because --data-dir is a new directory; the data of a Go \
-             etcd that was found nearby is not read; {}",
+            "creating an empty store, because --data-dir is a new directory; the Go etcd's data \
+             in another directory (see the field `found`) is ignored; {}",
             go_etcd_data::KEEP_KEYS
         );
     }

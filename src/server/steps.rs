@@ -462,8 +462,8 @@ fn log_note(note: &Note, config: &Config) {
             tracing::warn!(
                 "serving-members" = serving.join(","),
                 "ignoring --force-new-cluster, because a majority of the cluster runs without \
-                 this member and may have newer writes; remove the setting, or stop those members \
-                 if you want to discard their data"
+                 this member and may have newer writes; remove the flag. To force a new cluster \
+                 anyway and lose those writes, stop the other members first"
             );
         }
     }

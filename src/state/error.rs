@@ -47,8 +47,8 @@ pub enum CheckpointError {
     #[error("cannot {action} the index checkpoint {path}: {source}")]
     Io { action: &'static str, path: PathBuf, source: io::Error },
     #[error(
-        "index checkpoint {path} is damaged at byte {offset}: {what}; it is not used, the index is \
-         rebuilt from the records"
+        "index checkpoint {path} is damaged at byte {offset}: {what}; etcd rebuilds the key index \
+         from the database instead"
     )]
     Damaged {
         path: PathBuf,
@@ -57,8 +57,8 @@ pub enum CheckpointError {
         what: &'static str,
     },
     #[error(
-        "index checkpoint {path} has format {found}, this release reads format {supported}; it is not \
-         used, the index is rebuilt from the records"
+        "index checkpoint {path} has format {found}, but this release reads format {supported}; \
+         etcd rebuilds the key index from the database instead"
     )]
     Format { path: PathBuf, found: u32, supported: u32 },
 }

@@ -54,22 +54,24 @@ pub enum StorageError {
          restore`, or move the directory away", dir.display(), header.display()
     )]
     Headless { dir: PathBuf, header: PathBuf },
-    #[error("{}: this log belongs to another store: {}", wal.display(), foreign_log_advice(own.as_deref()))]
+    #[error("WAL directory {}: this log belongs to another store: {}",
+        wal.display(), foreign_log_advice(own.as_deref()))]
     ForeignLog {
         wal: PathBuf,
         /// The member's default WAL directory, if it holds another WAL.
         own: Option<PathBuf>,
     },
     #[error(
-        "--wal-dir {} holds no log, and this member has one in {}: if the member last ran without \
-         --wal-dir, move all files from there to --wal-dir, or start without the flag; otherwise \
-         that is a stale copy, and the log is lost or its disk is not mounted", wal.display(), found.display()
+        "--wal-dir {} holds no log, but this member has a write-ahead log in {}: if the member \
+         last ran without --wal-dir, move all files from there to --wal-dir, or start without the \
+         flag; otherwise the log found there is a stale copy, and the current log is lost or its \
+         disk is not mounted", wal.display(), found.display()
     )]
     MisplacedLog { wal: PathBuf, found: PathBuf },
     #[error(
-        "{} holds no log, so the newest writes may be missing: save a snapshot with `etcdutl \
-         snapshot save FILE --data-dir {} --wal-dir DIRECTORY`, or with --skip-wal if the log is \
-         lost", wal.display(), member.display()
+        "{} holds no log, so the newest writes may be missing: specify the member's WAL directory \
+         with `etcdutl snapshot save FILE --data-dir {} --wal-dir DIRECTORY`, or use --skip-wal \
+         if the log is lost", wal.display(), member.display()
     )]
     NoLog { member: PathBuf, wal: PathBuf },
     #[error("--wal-dir {} cannot be used, because etcd reserves {} for its own files: choose another \
@@ -77,16 +79,17 @@ pub enum StorageError {
     ReservedName { wal: PathBuf, reserved: PathBuf },
     /// The work directory of an offline tool already exists.
     #[error(
-        "{} belongs to another run of this command: wait until it finishes, or remove the \
-         directory if it was killed",
+        "{} belongs to another run of this command: wait until that run finishes, or remove the \
+         directory if that run was killed",
         path.display()
     )]
     Unfinished { path: PathBuf },
     /// A tool has begun to fill the data directory, and has not completed it.
     #[error(
-        "{} has no data, because the command that fills it (a restore, a recovery, an import, or \
-         following another cluster) has failed, was stopped or is still running: let that command \
-         complete; to begin with an empty store, or to join a running cluster, remove {}", dir.display(), mark.display()
+        "{} has no data, because a restore, recovery, import or copy from another cluster into it \
+         has not finished: wait for that command, or run it again if it failed or was stopped. \
+         Alternatively, to begin with an empty store, or to join a running cluster, remove {}",
+        dir.display(), mark.display()
     )]
     Unfilled { dir: PathBuf, mark: PathBuf },
     #[error(
@@ -109,12 +112,13 @@ pub enum StorageError {
     MasterKey(#[from] KeyError),
     #[error("encryption at rest: {0}")]
     Cipher(#[from] CipherError),
-    #[error("{} is in the middle of a change of its encryption key: start its member once to finish \
-         the change", dir.display())]
+    #[error("{} is in the middle of a change of its encryption key: start etcd on this data \
+         directory once to finish the change", dir.display())]
     UnfinishedKeyChange { dir: PathBuf },
     #[error(
-        "{} has no room for the second copy of the state that a change of encryption needs, and \
-         is unchanged: free some space, or start with the previous encryption settings",
+        "{} has no room for a second copy of the database, which etcd needs to apply the new \
+         encryption settings. The data is unchanged: free some space, or start with the previous \
+         encryption settings",
         dir.display()
     )]
     NoSpaceForKeyChange { dir: PathBuf },
@@ -128,9 +132,9 @@ pub enum StorageError {
     Damaged { path: PathBuf, why: String },
     /// It counts as damage, so that a member of a cluster is repaired in the same way.
     #[error(
-        "an older copy was unpacked over this store, and newer files are left over ({}): for a sole \
-         member, stop its service, run `{command}`, unpack the copy again, and start it; in a \
-         cluster, replace this member with `etcd rejoin`",
+        "an older copy of the data directory was unpacked over this store, and newer files are \
+         left over ({}): for a sole member, stop its service, run `{command}`, unpack the copy \
+         again, and start the service; in a cluster, replace this member with `etcd rejoin`",
         listed(files)
     )]
     LeftOver { files: Vec<PathBuf>, command: String },
@@ -155,7 +159,7 @@ pub enum StorageError {
     /// fjall's flushes or compactions have made no progress for too long.
     #[error(
         "state database: {space} has been stalled for {seconds} s ({sealed} sealed memtables, \
-         {runs} runs in level 0): the disk is too slow or full; restart after checking it"
+         {runs} runs in level 0): the disk is too slow or full; check the disk, then restart etcd"
     )]
     Stalled { space: &'static str, seconds: u64, sealed: usize, runs: usize },
     #[error("state database {}: cannot reopen it after the disk was full: the preceding log lines say why", dir.display())]
@@ -220,8 +224,8 @@ fn missing_log_note(wal: Option<&Path>) -> String {
 fn foreign_log_advice(own: Option<&Path>) -> String {
     match own {
         Some(own) => format!(
-            "this member's log is in {}; move the other log out of --wal-dir and this member's \
-             log files into it, or start without --wal-dir",
+            "this member's log is in {}; either start without --wal-dir, or move the current \
+             contents of --wal-dir elsewhere and then move this member's log files into --wal-dir",
             own.display()
         ),
         None => {

@@ -9,9 +9,9 @@ use etcd_lifecycle::Contents;
 
 /// Advice on moving a Go etcd's data, for error messages.
 pub const KEEP_KEYS: &str = "to keep the data, stop the Go etcd and start this server with the \
-                             same --data-dir and --wal-dir, which converts the directories unless \
-                             --convert-data-dir=false, or create a new directory with `etcdutl \
-                             import --from OLD-DIRECTORY --data-dir NEW-DIRECTORY`";
+     same --data-dir and --wal-dir; the server then converts the directories, unless \
+     --convert-data-dir=false is set. Alternatively, create a new directory with `etcdutl import \
+     --from OLD-DIRECTORY --data-dir NEW-DIRECTORY`";
 
 /// Fails if the data directory or the WAL directory holds a member of the Go etcd.
 pub(super) fn refuse(root: &Path, wal: &Path) -> Result<(), StorageError> {

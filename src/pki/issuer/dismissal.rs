@@ -30,9 +30,9 @@ pub(super) fn plan(
             .evidence_of_ca_keys(holder)
             .map(|why| format!("{name:?} can still sign any certificate, because {why}")),
         None if holdings.has_lost_records() => Some(format!(
-            "no certificate record has the name {name:?}, so check its spelling; the records of \
-             the former CAs were lost, so a machine with that name may still have the former CA \
-             keys"
+            "no certificate record has the name {name:?}, so check its spelling. If the name is \
+             right, its record may have been lost with the records of the former CAs, and the \
+             machine may still have the former CA keys"
         )),
         None if id.is_some() => Some(format!(
             "the certificates of {name:?} are not recorded by any issuer, so they cannot be \
@@ -71,7 +71,8 @@ pub(super) fn plan(
 pub fn shared_with(member: &Member, name: &str) -> String {
     format!(
         "member {:x} {:?} would lose its certificates too if the certificates of {name:?} were \
-         revoked; use `etcdctl member remove ID` and `etcd cert revoke SERIAL` instead",
+         revoked; to remove only one machine, use `etcdctl member remove ID` and `etcd cert \
+         revoke SERIAL`",
         member.id, member.name
     )
 }

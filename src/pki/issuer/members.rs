@@ -155,9 +155,9 @@ impl Cluster {
                 let name = &member.name;
                 let urls = peer_urls.join(",");
                 return Some(NotYet::Never(format!(
-                    "member {id:x} {name:?} does not respond, and no member can join meanwhile: \
-                     start it again, or replace it with this machine: etcdctl member replace \
-                     {id:x} --peer-urls={urls}; then repeat the command"
+                    "member {id:x} {name:?} does not respond, and no member can join meanwhile. \
+                     Start that member again, or replace it with this machine by running: etcdctl \
+                     member replace {id:x} --peer-urls={urls}; then repeat the command"
                 )));
             }
         }
@@ -282,8 +282,8 @@ pub(super) fn find(
             let wanted = wanted.join(",");
             return Err(NotYet::Never(format!(
                 "{name:?} is a member already, at {urls}; if that member is permanently lost, \
-                 replace it with this machine by running `etcd rejoin TOKEN`, or: etcdctl \
-                 member replace {id:x} --peer-urls={wanted}; then repeat this command"
+                 replace it with this machine by running `etcd rejoin TOKEN`. Alternatively, run: \
+                 etcdctl member replace {id:x} --peer-urls={wanted}; then repeat this command"
             )));
         }
     }

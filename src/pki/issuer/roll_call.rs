@@ -114,8 +114,8 @@ fn credentials(
 /// This code makes the caller try its next issuer.
 fn no_issuer() -> Status {
     Status::unavailable(
-        "a contacted machine cannot issue certificates yet, because it is waiting to bootstrap a \
-         new cluster",
+        "the machine that was asked for a certificate cannot issue certificates yet, because it \
+         is waiting to bootstrap a new cluster",
     )
 }
 
@@ -134,8 +134,8 @@ impl Issuer for RollCall {
         checked.await.map_err(|_| no_issuer())?.map_err(Status::aborted)?;
         if !request.applicant.is_some_and(|it| it.member_id == 0 && it.registers) {
             return Err(Status::failed_precondition(
-                "the machine that created the token is waiting to bootstrap a new cluster, which \
-                 this machine cannot join because it has been a member before",
+                "the machine that created the token is waiting to bootstrap a new cluster; only \
+                 new machines can join now, and the joining machine has been a member before",
             ));
         }
         self.last_calls.lock().insert(token.name.clone(), Instant::now());

@@ -101,8 +101,8 @@ impl CsrSigner {
         let keys = hex(&sha256(&keys.copied().collect::<Vec<u8>>()));
         let is_repeated = record.keys.contains(&keys);
         if !is_repeated && record.uses_left == 0 {
-            let hint = "each new key counts as one use of the token; create a new token with \
-                 `etcd cert token create`";
+            let hint = "each request with a new private key counts as one use of the token; \
+                 create a new token with `etcd cert token create`";
             return Err(Refusal::Denied(format!("the token was used already; {hint}")));
         }
         let admission = Admission {
@@ -145,7 +145,8 @@ impl CsrSigner {
                 name,
                 right,
                 "remote-addr" = from,
-                "sent the keys of the issuing CAs"
+                "sent the keys of the issuing CAs to a joining machine whose token has \
+                 --can-issue"
             );
         }
         let trust = Some(trust(&pki, record.role)?);
@@ -324,24 +325,31 @@ fn authenticate(
     }
     if pki.may_have_escaped(&info)? {
         return expired(
-            "the certificate's name was revoked, and this issuer has no record that the \
-             certificate was signed after the revocation; try again in a minute, or join with a \
-             new token",
+            "all earlier certificates with this name were revoked, and the issuer cannot confirm \
+             that this certificate is newer than the revocation; try again in a minute, or join \
+             with a new token",
         );
     }
     if pki.is_left_behind(&info)? {
         return expired(
-            "this certificate cannot be renewed, because it was not carried over when the CAs \
-             were replaced; join with a new token",
+            "this certificate cannot be renewed, because the CAs were replaced and the new CAs \
+             have no record that allows its renewal; join with a new token",
         );
     }
     if leaf.hosts.iter().any(|host| is_issuer_name(host)) {
-        return denied("an issuer's certificate can be renewed only by that issuer");
+        return denied(
+            "this certificate belongs to a certificate issuer, and each issuer must \
+             renew its own certificate",
+        );
     }
     let wanted = Request::read("the request", &request.request)
         .map_err(|error| Refusal::Request(error.to_string()))?;
     if wanted.public() == info.public_key {
-        return Err(Refusal::Request("a renewal needs a new key".to_owned()));
+        return Err(Refusal::Request(
+            "a renewal needs a new key, but the request reuses the key of \
+             the current certificate"
+                .to_owned(),
+        ));
     }
     Ok((info, leaf, wanted))
 }
@@ -405,7 +413,7 @@ fn reported(pki: &Pki, request: &FollowRequest) -> Result<Option<Report>, Refusa
             .map_err(|error| Refusal::Request(error.to_string()))?;
         if !pki.has_signed(&info)? {
             return denied(
-                "a certificate that the machine reported was not signed by this issuer's CAs",
+                "a certificate in the machine's status report was not signed by this issuer's CAs",
             );
         }
         if index == 0 {

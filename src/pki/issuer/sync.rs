@@ -194,8 +194,9 @@ impl CsrSigner {
         let info = CertificateInfo::from_der("the certificate", &request.certificate)
             .map_err(|error| Refusal::Request(error.to_string()))?;
         if pki.purpose(&info)?.is_none() {
-            let hint = "the calling issuer has different CA keys; if the CAs were replaced, that \
-                 issuer's machine must join again with a token created with --can-issue";
+            let hint = "the two certificate issuers have different CA keys; if the CAs were \
+                 replaced, the machine that has the old keys must join again with a token created \
+                 with --can-issue";
             return Err(Refusal::Expired(hint.to_owned()));
         }
         let is_issuer = info.dns_names.iter().any(|name| name == ISSUER_NAME)

@@ -219,8 +219,8 @@ fn client_tls(values: &Values) -> Result<Option<Tls>, String> {
     let tls_flags = [flags::KEY_FILE, flags::TRUSTED_CA_FILE, flags::CLIENT_CRL_FILE];
     match tls_flags.iter().find(|flag| values.non_empty(flag).is_some()).map(|flag| flag.name) {
         Some(name) => Err(format!(
-            "--{name} is given without a certificate, so anybody would be served in plaintext: add --cert-file and \
-             --key-file, or --auto-tls"
+            "--{name} is given without a certificate, so the proxy would serve all clients in \
+             plaintext: add --cert-file and --key-file, or --auto-tls"
         )),
         None => Ok(None),
     }

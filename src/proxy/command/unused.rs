@@ -31,8 +31,8 @@ pub(super) fn warnings(
     }
     if !parsed.arguments.is_empty() {
         warnings.push(
-            "arguments that are not flags change nothing: write --FLAG=false for a switch, and \
-             join a list with commas"
+            "arguments that are not flags change nothing: write --FLAG=false to turn off a \
+             boolean flag, and separate the values of a list with commas"
                 .to_owned(),
         );
     }
@@ -54,7 +54,7 @@ fn towards_clients(values: &Values, settings: &Settings) -> Vec<Condition> {
         ),
         (
             settings.tls.is_some() && values.text(&flags::TLS_MIN_VERSION) == "TLS1.3",
-            "the cipher suites of TLS 1.3 cannot be chosen",
+            "only TLS 1.3 is allowed, and its cipher suites are not configurable",
             vec![suites],
         ),
         (
@@ -70,8 +70,8 @@ fn towards_clients(values: &Values, settings: &Settings) -> Vec<Condition> {
         ),
         (
             pings.iter().any(|flag| values.get(flag).is_zero()),
-            "the default keepalive settings apply unless both the keepalive interval and the \
-             keepalive timeout are above zero",
+            "the keepalive interval or the keepalive timeout is zero, so the proxy uses the \
+             defaults for both",
             pings.iter().map(|flag| flag.spec).collect(),
         ),
     ]

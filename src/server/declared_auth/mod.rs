@@ -56,7 +56,11 @@ pub(super) async fn start(
             break;
         }
         quiet.log(|_| {
-            tracing::warn!(reason, "this pod serves no client until users and roles are applied");
+            tracing::warn!(
+                reason,
+                "this pod serves no client until users and roles are applied \
+                 from the auth ConfigMap"
+            );
         });
         tokio::select! {
             () = sleep(RETRY) => {}
@@ -170,8 +174,8 @@ async fn new_password(
     if let Some(user) = auth.user(name) {
         if name == ROOT && auth.is_enabled() && has_no_password(user) {
             tracing::warn!(
-                "the user root was added with --no-password, so it cannot get the declared \
-                 password; log in with its certificate"
+                "the user root was added with --no-password, so the password configured for root \
+                 is ignored; log in with root's client certificate"
             );
             return Ok(None);
         }

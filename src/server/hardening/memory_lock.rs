@@ -28,8 +28,9 @@ pub(in crate::server) fn lock_memory() -> Result<(), ServerError> {
             return Ok(());
         }
         (Err(Errno::PERM), Some(limit)) => format!(
-            "RLIMIT_MEMLOCK is {limit} bytes, and under any limit a later allocation could fail; set \
-             LimitMEMLOCK=infinity in the unit or `ulimit -l unlimited`, or grant CAP_IPC_LOCK"
+            "RLIMIT_MEMLOCK is {limit} bytes, but must be unlimited so that later allocations \
+             cannot fail; set LimitMEMLOCK=infinity in the systemd unit, run `ulimit -l \
+             unlimited`, or grant CAP_IPC_LOCK"
         ),
         (Err(Errno::INVAL), _) => {
             "the kernel lacks MCL_ONFAULT, which came with Linux 4.4".to_owned()

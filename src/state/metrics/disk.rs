@@ -43,7 +43,7 @@ impl DiskMetrics {
             ),
             in_use: gauge(
                 "etcd_mvcc_db_total_size_in_use_in_bytes",
-                "Bytes of live records, which the space quota counts.",
+                "Bytes of the database that are in use. The space quota applies to this size.",
             ),
             allocated: gauge(
                 "etcd_mvcc_db_total_size_in_bytes",
@@ -51,7 +51,7 @@ impl DiskMetrics {
             ),
             snapshot_sync: histogram(
                 "etcd_snap_fsync_duration_seconds",
-                "How long syncing the state for a snapshot of the log took, in seconds.",
+                "How long it took to sync the database to disk for a Raft snapshot, in seconds.",
             ),
             snapshot_save: histogram(
                 "etcd_debugging_snap_save_total_duration_seconds",
@@ -65,11 +65,11 @@ impl DiskMetrics {
             ),
             received_sync: histogram(
                 "etcd_snap_db_fsync_duration_seconds",
-                "How long syncing the state received from another member took, in seconds.",
+                "How long it took to sync a snapshot from another member to disk, in seconds.",
             ),
             received: registry.histogram(
                 "etcd_snap_db_save_total_duration_seconds",
-                "How long storing the state received from another member took, in seconds.",
+                "How long it took to save a snapshot received from another member, in seconds.",
                 buckets::received(),
             ),
         }

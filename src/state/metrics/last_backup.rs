@@ -14,7 +14,8 @@ impl BackupMetric {
     pub(super) fn new(registry: &Registry) -> Self {
         let time = registry.gauge_vec(
             "etcd_rs_last_backup_timestamp_seconds",
-            "When the newest backup of the cluster was saved, from which member, and where.",
+            "Unix time of the cluster's newest backup. The labels show the source member and the \
+             backup's location.",
             &["member", "location"],
         );
         Self { time, shown: Mutex::default() }

@@ -39,7 +39,8 @@ impl QuotaMetrics {
             ),
             exceeded: registry.counter_vec(
                 "etcd_rs_limit_quota_exceeded_total",
-                "Writes of this member's clients that exceeded the quota of a prefix.",
+                "Number of write requests to this member that exceeded the storage quota of a key \
+                 prefix.",
                 &["prefix", "action"],
             ),
             labels: Mutex::default(),

@@ -86,7 +86,8 @@ impl Delay {
                 "compact-revision" = self.revision,
                 ?waited,
                 "near-quota" = is_urgent,
-                "compacting history that slow clients have not read; their watchers are cancelled"
+                "compacting revisions that slow watchers have not received yet; those watchers \
+                 will be cancelled"
             );
         }
         is_over

@@ -37,9 +37,11 @@ pub(crate) struct Origin {
 pub(crate) fn read_checkpoint(path: &Path, cipher: Option<&Cipher>) -> Option<(Index, Chain)> {
     checkpoint::load_chain(path, cipher).unwrap_or_else(|error| {
         if matches!(error, CheckpointError::Format { .. }) {
-            tracing::info!(%error, "index checkpoint was written by another release, reading all records instead");
+            tracing::info!(%error, "index checkpoint was written by another release; rebuilding \
+                 the key index from the database");
         } else {
-            tracing::warn!(%error, "index checkpoint is not used, reading all records instead");
+            tracing::warn!(%error, "index checkpoint is not used; rebuilding the key index from \
+                 the database");
         }
         None
     })
@@ -155,7 +157,8 @@ fn fits(stamp: Stamp, progress: &Progress, compactions: Compactions, complete_fr
             checkpoint_compacted = stamp.compacted,
             revision = progress.revision,
             compacted = compactions.scheduled,
-            "index checkpoint does not match the records, reading all of them instead"
+            "index checkpoint does not match the database; rebuilding the key index from the \
+             database"
         );
     }
     fits

@@ -55,7 +55,7 @@ impl StoredKey {
 pub(crate) fn read_key(key: &[u8]) -> Result<(Revision, bool), StateError> {
     Revision::from_bytes(key).ok_or_else(|| StateError::Damaged {
         what: "the key of a record".into(),
-        why: format!("its {} bytes do not encode a valid revision", key.len()),
+        why: format!("the key's {} bytes do not encode a valid revision", key.len()),
     })
 }
 

@@ -334,7 +334,8 @@ fn save(
     space: &Space,
 ) -> Result<Option<Vec<File>>, StateError> {
     let no_space = || {
-        tracing::warn!(path = %path.display(), "no space for the index checkpoint");
+        tracing::warn!(path = %path.display(), "skipped saving the key index because disk space \
+             is low; the next startup may be slower");
         Ok(None)
     };
     // Skip the index checkpoint if disk space is scarce: accepted writes need the space more.

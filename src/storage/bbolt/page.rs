@@ -193,9 +193,10 @@ pub struct Meta {
 /// Why a meta page is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MetaError {
-    #[error("a meta page has {expected} bytes, got {got}", expected = Meta::BYTES)]
+    #[error("the meta page is too short: expected {expected} bytes, got {got}",
+        expected = Meta::BYTES)]
     Short { got: usize },
-    #[error("a bbolt file begins with the number {MAGIC:08x}, got {got:08x}")]
+    #[error("expected the bbolt magic number {MAGIC:08x}, got {got:08x}")]
     Magic { got: u32 },
     #[error("the format is {got}, expected {VERSION}")]
     Version { got: u32 },

@@ -19,7 +19,10 @@ pub enum PageError {
     /// The page type is unknown, or not allowed at this position in the tree.
     #[error("invalid type")]
     Kind,
-    #[error("the page header has the page ID {got}")]
+    #[error(
+        "the page header has the page ID {got}, which does not match the page's position in \
+         the file"
+    )]
     Id { got: u64 },
     /// The overflow count exceeds the file or the page's content.
     #[error("the overflow page count {got} is invalid")]

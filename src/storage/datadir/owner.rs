@@ -148,8 +148,8 @@ fn hand_over(layout: &Layout) -> io::Result<()> {
             let chown = owner.chown_command(&dirs).unwrap_or_default();
             io::Error::other(format!(
                 "this command ran as root on behalf of the user with ID {}, but could not make \
-                 that user the owner of the files in {}: {error}. Move away what that user must \
-                 not read, and run `{chown}`",
+                 that user the owner of the files in {}: {error}. Move any files that the user \
+                 must not read out of that directory, then run `{chown}`",
                 owner.uid,
                 dir.display()
             ))
@@ -163,8 +163,8 @@ fn hand_over(layout: &Layout) -> io::Result<()> {
         let root = root.display();
         let uid = owner.uid;
         let note = format!(
-            "changed the ownership of root's files in the store to the owner of {root}, user \
-             {uid}\n"
+            "some files in the store belonged to root; they now belong to the owner of {root}, \
+             user {uid}\n"
         );
         journal_stream::print(Severity::Warn, &note);
     }

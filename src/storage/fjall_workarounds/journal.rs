@@ -158,7 +158,11 @@ fn read(path: &Path, last: Option<u64>) -> Result<End, StorageError> {
         None => Ok(end),
         Some((number, last)) => Err(StorageError::Damaged {
             path: path.to_path_buf(),
-            why: format!("the batch at byte {} has number {number} after {last}", end.offset),
+            why: format!(
+                "the batch at byte {} is out of order: it has number {number} after \
+                 {last}",
+                end.offset
+            ),
         }),
     }
 }

@@ -20,8 +20,8 @@ const STEP: usize = 1 << 20;
 /// Tries to create the marker file that says fjall's journal writes may not have reached the disk.
 pub(crate) fn mark_unsynced(dir: &Path) {
     if let Err(error) = File::create(dir.join(UNSYNCED)) {
-        tracing::warn!(dir = %dir.display(), %error, "cannot create the marker file that tells the next startup that a database write may \
-             not have reached the disk");
+        tracing::warn!(dir = %dir.display(), %error, "a database write may not have reached the \
+             disk, and etcd cannot create the marker file that records this for the next startup");
     }
 }
 
@@ -59,7 +59,10 @@ fn read_cut(dir: &Path) -> Result<Option<Cut>, StorageError> {
     match fs::read_to_string(&note) {
         Ok(text) => Cut::read(dir, &text).map(Some).ok_or_else(|| StorageError::Damaged {
             path: note,
-            why: format!("{text:?} is not a valid record of a journal truncation"),
+            why: format!(
+                "expected the position at which the database journal was truncated, got \
+                 {text:?}"
+            ),
         }),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(StorageError::io("read", &note)(error)),

@@ -207,7 +207,7 @@ impl Wal {
             let id = frame.id.len();
             let payload = frame.payload.len();
             return done(invalid(format!(
-                "entry {} is too long: id of {id} bytes, payload of {payload}",
+                "entry {} is too long: its ID has {id} bytes and its payload has {payload} bytes",
                 frame.index
             )));
         }

@@ -207,12 +207,18 @@ fn inspect(disk: &dyn Disk, path: PathBuf, id: u64) -> Result<Found, WalError> {
         Ok(header) if header.id != id => {
             return damaged(
                 0,
-                format!("the segment's first block identifies it as segment {:016x}", header.id),
+                format!(
+                    "the segment's first block identifies it as segment {:016x}, which does \
+                     not match the file name",
+                    header.id
+                ),
             );
         }
         Ok(header) if header.size != size => {
-            let why =
-                format!("the segment is {size} bytes long, but was created with {}", header.size);
+            let why = format!(
+                "the segment is {size} bytes long, but was created with {} bytes",
+                header.size
+            );
             return damaged(size.min(header.size), why);
         }
         Err(HeaderError::Version(version)) => {
@@ -318,7 +324,7 @@ fn first_spare(found: Option<&Found>, seq: u64) -> Result<Option<TornSpare>, Wal
     };
     if durable >= seq {
         return damaged(
-            "the segment's first block is damaged, although it was once safely on disk",
+            "the segment's first block is damaged, although the block had been synced to disk",
         );
     }
     if Header::is_unfinished(window.bytes(0, BLOCK as u64)?) {

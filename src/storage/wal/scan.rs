@@ -128,7 +128,7 @@ fn check(
     } else if head.seq != seq {
         Some(format!("found frame number {}, expected {seq}", head.seq))
     } else if head.size() > segment.size - offset {
-        Some(format!("the frame of {} bytes does not fit the segment", head.size()))
+        Some(format!("the frame of {} bytes extends past the end of the segment", head.size()))
     } else {
         None
     };
@@ -164,7 +164,7 @@ pub(crate) fn classify_tail(
         end.fault.clone().unwrap_or_else(|| "found zeros where a frame should be".to_owned());
     let later = newest_durable(segment, window, end.offset, used, expected)?;
     if later.max(durable) >= expected {
-        let why = format!("{fault}, although it was once safely on disk");
+        let why = format!("{fault}, although this part of the WAL had been synced to disk");
         return Err(damaged(segment, end.offset, why));
     }
     if !is_unfinished(segment, window, end.offset)? {

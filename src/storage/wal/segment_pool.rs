@@ -308,7 +308,8 @@ impl SegmentPool {
             error!(%error, %dir, "cannot prepare a log segment");
             state.fault = Some(Failure::new(error));
         } else if !self.low_space.swap(true, Ordering::Relaxed) {
-            warn!(%error, %dir, "no space to prepare a log segment");
+            warn!(%error, %dir, "cannot preallocate the next WAL segment, because the disk is \
+                 full");
         }
     }
 

@@ -163,7 +163,7 @@ async fn keys_are_taken_up_live_and_bad_files_are_not() {
     };
     let half = || fs::write(&key, &whole[..whole.len() / 2]).unwrap();
     let damages: [(&dyn Fn(), &str); 3] = [
-        (&half, "or a truncated one"),
+        (&half, "without a complete PEM"),
         (&mixed, "do not belong together"),
         (&loose, "mode 0644 lets every user of this machine access it"),
     ];

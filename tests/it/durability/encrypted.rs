@@ -225,7 +225,7 @@ async fn a_change_without_room_leaves_the_store_as_it_was() {
     let (subject, hash) = filled(None).await;
     subject.set_rules("write state/2/keyspaces/1/tables/ 28");
     let line = refusal(start(&subject, Some(1), None));
-    assert!(line.contains("has no room for the second copy"), "{line}");
+    assert!(line.contains("has no room for a second copy"), "{line}");
     assert!(!subject.data().join("member/state/2").exists());
     assert_is_under(&subject, None);
     let (_process, url) = start(&subject, None, None).serving("a start as before");

@@ -197,7 +197,7 @@ async fn without_room_for_its_index_checkpoint_a_member_goes_on_and_starts_from_
     let mut session = Session::connect(&url).await;
     subject.set_rules("write checkpoint-1 28");
     let warned = |process: &Process| {
-        process.output().iter().any(|line| line.contains("no space for the index checkpoint"))
+        process.output().iter().any(|line| line.contains("skipped saving the key index"))
     };
     let value = "v".repeat(20_000);
     let mut written = 0;

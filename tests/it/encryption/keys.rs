@@ -39,7 +39,7 @@ fn the_status_names_what_it_finds_beside_the_store() {
     let kept = etcd::storage::datadir::set_aside(&home.path("data"), None).unwrap().unwrap();
     let kept = kept.strip_prefix(home.path("")).unwrap().to_str().unwrap();
     let member = home.start("--encryption-key=a.key");
-    assert!(member.process.output().concat().contains("the set-aside directory is in plaintext"));
+    assert!(member.process.output().concat().contains("set-aside/, is in plaintext"));
     let status = "etcdutl encryption status --data-dir=data --encryption-key=a.key";
     let output = home.command(status).output().unwrap();
     assert!(!output.status.success(), "{output:?}");

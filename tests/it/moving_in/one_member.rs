@@ -106,7 +106,7 @@ async fn a_restore_by_the_go_tool_replaces_our_member_again_and_again() {
         cluster.wait_ready(0).await;
         assert_eq!(get(&client, "k").await.as_deref(), Some("saved"));
     }
-    wait_log(&mut cluster.members[0], &["the set-aside directory is in plaintext"]);
+    wait_log(&mut cluster.members[0], &["set-aside/, is in plaintext"]);
     assert_eq!(fs::read_dir(home.join("data/set-aside")).unwrap().count(), 2);
 }
 

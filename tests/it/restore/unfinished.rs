@@ -11,8 +11,7 @@ use crate::support::wait::eventually;
 
 fn assert_start_is_refused(home: &Path) {
     let mut daemon = Process::start(&mut Kind::Ours.daemon(home, "http", ALONE));
-    daemon
-        .wait_line("the refusal", |line| line.contains("let that command complete").then_some(()));
+    daemon.wait_line("the refusal", |line| line.contains("wait for that command").then_some(()));
     assert!(!daemon.wait_end().success());
     assert!(!home.join("data/member").exists());
 }

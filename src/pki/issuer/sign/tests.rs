@@ -126,7 +126,7 @@ fn renewal_needs_a_valid_certificate_and_its_key() {
     // A renewal is refused if it reuses the old key, or is for the issuer's own certificate.
     assert!(renew(&pair.request(&pair.key)).contains("a new key"));
     let issuer = fixture.pair("issuer", &[ISSUER_NAME], HOUR);
-    assert!(renew(&issuer.request(&new)).contains("only by that issuer"));
+    assert!(renew(&issuer.request(&new)).contains("must renew its own certificate"));
 
     let pki = fixture.signer.open().unwrap();
     pki.revoke(Side::Client, std::slice::from_ref(&pair.info)).unwrap();

@@ -217,7 +217,7 @@ fn private_in(text: Zeroizing<Vec<u8>>, path: &Path, kind: Kind) -> Result<Priva
     let key = pem::private_key(&text)
         .ok()
         .flatten()
-        .ok_or_else(|| wrong_key(WHAT, path, kind, "no private key in PEM, or a truncated one"))?;
+        .ok_or_else(|| wrong_key(WHAT, path, kind, "a file without a complete PEM private key"))?;
     let secret = keys::to_pkcs8(&key);
     let pkcs8 = PrivatePkcs8KeyDer::from(secret.as_slice());
     let pair = KeyPair::from_pkcs8_der_and_sign_algo(&pkcs8, kind.family())
@@ -244,7 +244,7 @@ fn public_in(text: &[u8], path: &Path, kind: Kind) -> Result<Vec<u8>, KeyError> 
             X509Certificate::from_der(&certificate).map_err(|_| wrong("a damaged certificate"))?;
         return bits(parsed.public_key(), kind).ok_or_else(|| wrong(other));
     }
-    Err(wrong("no public key in PEM, or a truncated one"))
+    Err(wrong("a file without a complete PEM public key"))
 }
 
 /// The `subjectPublicKey`, if the key is of this kind.

@@ -139,7 +139,7 @@ fn keys_that_do_not_fit_are_refused_with_file_expectation_and_finding() {
     let whole = fs::read_to_string(all[0].private_key.as_ref().unwrap()).unwrap();
     write(&half, &whole[..whole.len() / 2]);
     let half = Jwt { private_key: Some(half), ..all[0].clone() };
-    assert!(refused(&half).contains("no private key in PEM, or a truncated one"));
+    assert!(refused(&half).contains("a file without a complete PEM private key"));
     let loose = all[1].private_key.clone().unwrap();
     fs::set_permissions(&loose, Permissions::from_mode(0o644)).unwrap();
     assert!(refused(&all[1]).contains("mode 0644 lets every user of this machine access it"));
@@ -157,7 +157,7 @@ fn bad_files_never_replace_good_keys_and_good_ones_do() {
     let whole = fs::read(key).unwrap();
     write(key, &whole[..40]);
     assert!(keys.reload().is_err());
-    assert!(keys.fault().unwrap().contains("a truncated one"));
+    assert!(keys.fault().unwrap().contains("without a complete PEM"));
     assert!(
         keys.verify(&token, 0).is_some() && keys.sign("bob", 1, 0).is_ok(),
         "the old ones hold"

@@ -336,7 +336,7 @@ fn zeroed_sectors_of_a_confirmed_batch_are_refused() {
     // Zero each sector of the 2500-byte entry but the last, which also holds the marker frame.
     for sector in 8..12 {
         let error = read_back(&zero(&closed, sector), dir.path()).unwrap_err();
-        assert!(error.to_string().contains("once safely on disk"), "{error}");
+        assert!(error.to_string().contains("had been synced to disk"), "{error}");
         // Without the marker frame of a clean WAL close, the zeroed sector counts as a torn write.
         assert_eq!(read_back(&zero(&crashed, sector), dir.path()).unwrap(), Contents::default());
     }

@@ -123,7 +123,7 @@ async fn a_repaired_member_that_loses_its_disk_again_and_boots_first_fails_and_r
     logs(&cluster, 0, "now serving peer/client/metrics");
     (1..3).for_each(|member| cluster.launch(member));
     assert_eq!(cluster.members[0].wait_end().code(), Some(1), "systemd restarts only a failure");
-    logs(&cluster, 0, "must restart to rejoin");
+    logs(&cluster, 0, "will try to rejoin at the next startup");
     cluster.launch(0);
     assert_ne!(is_back(&mut cluster, 0, 3).await, repaired);
 }
