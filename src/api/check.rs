@@ -14,15 +14,15 @@ pub enum CheckError {
     EmptyKey,
     #[error("an operation of the transaction is empty")]
     EmptyOperation,
-    #[error("a put with ignore_value has a value")]
+    #[error("a put request that sets ignore_value must not include a value")]
     ValueProvided,
-    #[error("a put with ignore_lease has a lease")]
+    #[error("a put request that sets ignore_lease must not include a lease")]
     LeaseProvided,
     #[error("the transaction has too many operations")]
     TooManyOps,
     #[error("a branch of the transaction writes a key twice")]
     DuplicateKey,
-    #[error("the sort order or target is unknown")]
+    #[error("the range request has an invalid sort order or sort target")]
     InvalidSortOption,
 }
 

@@ -6,9 +6,9 @@ use etcd_proto::etcdserverpb::downgrade_request::DowngradeAction;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DowngradeError {
-    #[error("the cluster has no version yet")]
+    #[error("the members have not agreed on a cluster version yet")]
     Undecided,
-    #[error("the target is not a valid version")]
+    #[error("the downgrade target is not a valid version")]
     Format,
     #[error("the downgrade target must be one minor version below the cluster version")]
     Target,

@@ -15,8 +15,8 @@ use etcd_cluster::startup::{GO_LOG_PATH, GoLogEnd, Identity, PREPARED_PATH, Prep
 use etcd_consensus::recipient;
 use etcd_lifecycle::Starting;
 
-const CONVERTING: &str = "this member is converting its data directory, or is waiting for the other members to convert \
-     theirs\n";
+const CONVERTING: &str = "this member is converting its data directory from the Go etcd's format, or is waiting for \
+     the other members to finish their conversion\n";
 const STARTING: &str = "this member is starting\n";
 
 pub fn converting() -> Router {

@@ -83,7 +83,7 @@ impl WatchSend {
             ),
             per_event: histogram(
                 "etcd_debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds",
-                "Time to produce a watch response divided by its number of events, in seconds.",
+                "Time per event to produce a watch response, in seconds.",
             ),
             control: histogram(
                 "etcd_debugging_server_watch_send_loop_control_stream_duration_seconds",

@@ -26,10 +26,10 @@ use etcd_lifecycle::{ListedMember, Position, Standing, Witness};
 use etcd_net::transport::Identity;
 use etcd_proto::etcdserverpb::Member;
 
-const UNVERIFIED: &str = "authentication is enabled, and the peer port verifies no certificates, \
-                          so a machine can only replace an unreachable voter at that voter's \
-                          listed peer URLs; make this change with `etcdctl member`, or give the \
-                          members --peer-trusted-ca-file";
+const UNVERIFIED: &str = "authentication is enabled, and the peer port verifies no certificates, so this membership \
+     change is not allowed: a rejoining machine may only replace an unreachable voter, and must \
+     keep that voter's peer URLs. Make the change with `etcdctl member`, or set \
+     --peer-trusted-ca-file on every member";
 
 pub(super) fn router(backend: &Arc<Backend>) -> Router {
     Router::new()
@@ -112,8 +112,8 @@ async fn take_step(
         let history = backend.node.lineage().history.id();
         if (request.cluster, request.history) != (backend.cluster.0, history) {
             return Err(refusal(
-                "the request is for a different cluster, or for this cluster before or after a \
-                 restore or recovery",
+                "the request is for a different cluster; a cluster that was restored or recovered \
+                 also counts as a different cluster",
                 false,
             ));
         }

@@ -62,8 +62,8 @@ fn warning(name: &AttachmentsName, heartbeat: &Heartbeat) -> Option<String> {
         heartbeat.attachments > name.sequence || heartbeat.time.since(compared) > MAX_LAG;
     is_behind.then(|| {
         format!(
-            "the archived CA certificates and cluster settings date from {}, but the archive \
-             continues until {}: revocations from between these times may be missing",
+            "the archived CA certificates and cluster settings date from {}, but the data was \
+             archived until {}: certificate revocations made between these times may be missing",
             display(compared),
             display(heartbeat.time)
         )

@@ -50,7 +50,10 @@ pub enum ArchiveError {
     OtherCluster { agent: String, why: String },
     #[error("the agent gives up: {0}")]
     GaveUp(String),
-    #[error("the cluster is older than etcd 3.5, and does not report when users change")]
+    #[error(
+        "the cluster is older than etcd 3.5 and cannot be archived, because it does not report \
+         changes to users"
+    )]
     TooOld,
     #[error(
         "the upload of the last changes timed out; the next agent will read those changes \

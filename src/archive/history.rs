@@ -204,9 +204,9 @@ fn revision_at(
 
 fn behind(time: Time, next: i64, seen: Time) -> String {
     format!(
-        "the archive agent was catching up, and knows only that revision {next} was written \
-         before {}; that revision and later revisions are left out, although they may be older \
-         than the requested time, {}; use --to-revision for an exact result",
+        "revision {next} and later revisions are left out: the archive agent was catching up and \
+         did not record revision {next} until {}, so it is unknown whether they were written \
+         before the requested time, {}; use --to-revision for an exact result",
         display(seen),
         display(time)
     )

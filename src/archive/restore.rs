@@ -175,8 +175,8 @@ pub(super) fn load(
     metadata.v2_trimmed = contents.v2_trimmed()?;
     // The archive does not record when alarms were disarmed. A full member raises NOSPACE again.
     if metadata.alarms.drain(..).any(|(_, kind)| kind == AlarmType::Corrupt) {
-        let text =
-            "the cluster had the alarm CORRUPT when the snapshot was taken: its data may be wrong";
+        let text = "the cluster had the alarm CORRUPT when the snapshot was taken: the restored data may \
+             be wrong";
         job.report(Step::Warning(text.to_owned()));
     }
     let compacted = metadata.compacted;

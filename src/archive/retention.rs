@@ -84,8 +84,8 @@ pub async fn discardable(store: &Store, prefix: &str) -> Result<TimelineId, Arch
     match named.first().zip(current) {
         Some((named, current)) if named.id != current.id && !named.is_live => Ok(named.id),
         _ => Err(ArchiveError::Unrestorable(format!(
-            "timeline {prefix:?} is not deleted: the archive has no newer backup that can be \
-             restored yet"
+            "the backups in timeline {prefix:?} were not deleted, because the archive has no \
+             newer backup that can be restored yet"
         ))),
     }
 }

@@ -58,8 +58,8 @@ impl Settings {
         store.get_json(SETTINGS).await.map_err(|error| match error {
             ArchiveError::Damaged { object, why } => {
                 let why = format!(
-                    "{why}; to rewrite the archive's settings, run `etcdctl archive configure` \
-                     with any setting"
+                    "{why}; to replace the archive's damaged settings, run `etcdctl archive \
+                     configure` with at least one setting, such as --keep-for"
                 );
                 ArchiveError::Damaged { object, why }
             }

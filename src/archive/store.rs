@@ -69,7 +69,8 @@ impl Store {
     ) -> Result<Self, ArchiveError> {
         let backend = match location.split_once("://") {
             _ if location.is_empty() || location.contains(char::is_control) => {
-                Err("the location is empty or has a control character".to_owned())
+                Err("the archive location must not be empty or contain a control character"
+                    .to_owned())
             }
             Some(("s3", rest)) => s3::Bucket::open(rest, variables).map(Backend::Bucket),
             Some(_) => {
@@ -301,8 +302,8 @@ impl Store {
         if let Backend::Bucket(bucket) = &self.backend {
             why = bucket.explain(&why);
         } else if why.contains("Permission denied") {
-            why += "; the archive must belong to the user of its agent, and `chown -R` fixes the \
-                 owner of files that root has written";
+            why += "; the archive's files must belong to the user that runs the archive agent: if \
+                 root has written any of the files, fix their owner with `chown -R`";
         }
         let object = format!("{}/{name}", self.location.trim_end_matches('/'));
         Err(ArchiveError::Store { what, object, why })

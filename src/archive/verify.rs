@@ -82,8 +82,8 @@ pub async fn verify(
             } else {
                 let id = timeline.id;
                 job.report(Step::Warning(format!(
-                    "skipping the archived changes of timeline {id}, which has no snapshot to \
-                     restore from"
+                    "skipping timeline {id} (a sequence of archived changes), because it has no \
+                     snapshot to restore from"
                 )));
             }
         }
@@ -114,8 +114,8 @@ impl Verifier<'_> {
             Ok(None) => {}
             Ok(Some(warning)) => job.report(Step::Warning(warning)),
             Err(error @ ArchiveError::Damaged { .. }) => self.fail(&format!(
-                "{error}; delete this object from the archive, and a running archive agent \
-                 replaces it within three minutes"
+                "{error}; delete this object from the archive; if an archive agent is running, \
+                 the agent will upload a new copy within three minutes"
             )),
             Err(error) => return Err(error),
         }
@@ -169,8 +169,8 @@ impl Verifier<'_> {
                 self.verified.hashes += equal.len();
                 let hashes = match equal.iter().max() {
                     Some(newest) => format!(
-                        "the restored data's and the cluster's hashes are equal up to revision \
-                         {newest}"
+                        "the restored data matches the cluster: the hashes are equal up to \
+                         revision {newest}"
                     ),
                     None => {
                         "the restored data was not compared with the cluster, because no hash was \

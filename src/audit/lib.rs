@@ -100,7 +100,8 @@ impl AuditLog {
             policy_file: settings.policy_file.clone(),
             refused: registry.counter(
                 "etcd_rs_audit_refused_requests_total",
-                "The total number of requests that failed because they could not be recorded.",
+                "The total number of requests that failed because they could not be recorded in \
+                 the audit log.",
             ),
         };
         Ok(Some(Self { inner: Arc::new(inner) }))

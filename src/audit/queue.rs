@@ -67,7 +67,7 @@ impl Queue {
         );
         let failing = registry.gauge(
             "etcd_rs_audit_output_failing",
-            "Whether the audit log cannot be written. 1 is failing, 0 is not.",
+            "1 if writes to the audit log are failing; otherwise 0.",
         );
         let requests = AtomicI64::new(1);
         Self { state: Mutex::default(), changed: Condvar::new(), requests, dropped, failing }

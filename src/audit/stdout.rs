@@ -20,7 +20,10 @@ pub(super) fn open() -> io::Result<(Box<dyn Output>, Tail)> {
     let found = stream.metadata()?;
     let is_null = std::fs::metadata("/dev/null").is_ok_and(|null| null.rdev() == found.rdev());
     if found.file_type().is_char_device() && is_null {
-        return Err(io::Error::other("standard output is /dev/null; redirect it, or name a file"));
+        return Err(io::Error::other(
+            "standard output is /dev/null, so the audit log would be lost; redirect standard \
+             output, or write the audit log to a file",
+        ));
     }
     Ok((Box::new(Stdout { stream, is_file: found.is_file() }), Tail::EMPTY))
 }

@@ -115,7 +115,8 @@ impl Verifier {
             match chain::check(line) {
                 Some((link, prev)) => self.follow(link, &prev, line, &position)?,
                 None if is_syslog && is_ended => {
-                    let hint = "a syslog daemon truncates messages that exceed its size limit";
+                    let hint = "the syslog daemon may have truncated the line: check the daemon's \
+                         message size limit";
                     return Err(format!("{}; {hint}", changed(&position())));
                 }
                 None => self.note_torn(line, length, is_ended, position())?,
@@ -202,8 +203,9 @@ impl Verifier {
             }
             Some(_) if member != self.member => {
                 return Err(format!(
-                    "{} was written by the member {member:?}, and does not follow the line of \
-                     {:?} before it: check the lines of each member separately",
+                    "{} was written by the member {member:?}, but the previous line was written \
+                     by {:?}; each member has its own hash chain, so check the lines of each \
+                     member separately",
                     position(),
                     self.member
                 ));
@@ -228,9 +230,10 @@ impl Verifier {
         }
         if self.is_unexplained {
             return Err(format!(
-                "the hash given with --anchor matches {}, but proves nothing about the lines \
-                 before the hash chain restarted at seq 1: also pass the last hash of the \
-                 previous chain, or check each chain separately",
+                "the hash given with --anchor matches {}, but the hash chain restarted at seq 1 \
+                 earlier in the log, so the match proves nothing about the lines before the \
+                 restart: also pass the last hash of the previous chain, or check each chain \
+                 separately",
                 position()
             ));
         }
@@ -260,7 +263,8 @@ fn broken(last: u64, seq: u64, position: &str) -> String {
     let expected = last.saturating_add(1);
     match seq.checked_sub(expected) {
         Some(0) => format!(
-            "{position} does not follow the hash of the line before it: seq {last} or {seq} was replaced"
+            "{position} does not contain the hash of the previous line: the line with seq {last} \
+             or {seq} was replaced"
         ),
         Some(1) => format!("the line with seq {expected} was removed before {position}"),
         Some(_) => {

@@ -66,8 +66,8 @@ pub enum BackupError {
     /// The Go etcd's WAL does not continue from its database.
     #[error(
         "{data_dir}: the WAL (last entry {last}) does not continue from the database (entry \
-         {applied}), because the member was sent a snapshot; start the Go etcd once more, stop it, \
-         and try again",
+         {applied}), because the member received a snapshot from the leader; start the Go etcd \
+         once more, stop it, and try again",
         data_dir = data_dir.display()
     )]
     LogGap { data_dir: PathBuf, applied: u64, last: u64 },
@@ -84,9 +84,9 @@ pub enum BackupError {
     )]
     DifferentClusters { one: String, other: String },
     #[error(
-        "users and roles of API version 2 cannot be imported ({0}), and every client could then \
-         read and write the v2 keys: accept that with --drop-v2-auth, or skip the v2 keys with \
-         --drop-v2"
+        "users and roles of API version 2 cannot be imported ({0}), so every client could read \
+         and write the imported v2 keys: import the keys unprotected with --drop-v2-auth, or skip \
+         the v2 keys with --drop-v2"
     )]
     V2Auth(String),
     #[error(
@@ -100,9 +100,9 @@ pub enum BackupError {
         last: u64,
     },
     #[error(
-        "the old cluster has keys of API version 2, and {count} keys of version 3 below \
-         /_etcd/v2/, where the v2 keys would be stored: delete these v3 keys from the old \
-         cluster, or skip the v2 keys with --drop-v2"
+        "the v2 keys cannot be imported below /_etcd/v2/, because the old cluster already has \
+         {count} keys of version 3 below /_etcd/v2/: delete these v3 keys from the old cluster, \
+         or skip the v2 keys with --drop-v2"
     )]
     V2Conflict { count: u64 },
     #[error("{wanted} is not among the members of the cluster: {members}")]
@@ -115,9 +115,10 @@ pub enum BackupError {
     NameRequired { members: String },
     /// Whether the Go etcd has accepted a request in its WAL depends on its release.
     #[error(
-        "entry {index} of the log is not in the database yet, and {why}, so it is unknown whether \
-         the Go etcd accepted the request: start the Go etcd on this directory once more, with its \
-         cluster, write any key, stop it with SIGTERM, and try again"
+        "cannot tell whether the Go etcd accepted a request: entry {index} of the log is not in \
+         the database yet, and {why}. To resolve this, start the Go etcd on this directory once \
+         more, together with the other members; then write any key, stop the Go etcd with \
+         SIGTERM, and try again"
     )]
     Undecided { index: u64, why: &'static str },
     /// The daemon cannot convert the directory in place; the text has the reason and the remedy.
@@ -129,8 +130,9 @@ pub enum BackupError {
     #[error("cannot read the snapshot of the cluster: {0}")]
     Download(#[from] DownloadError),
     #[error(
-        "the old cluster is older than etcd 3.5 and does not report when users change: stop it, \
-         and import the data directory of a member with `etcdutl import`"
+        "the old cluster is older than etcd 3.5 and cannot be migrated while running, because it \
+         does not report changes to users: stop the old cluster, and import the data directory of \
+         a member with `etcdutl import`"
     )]
     TooOld,
     #[error("interrupted: nothing was written")]

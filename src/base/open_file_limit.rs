@@ -38,7 +38,7 @@ pub fn for_connections(wanted: usize) -> usize {
         tracing::info!(
             connections,
             file_limit,
-            "the open file limit restricts the number of connections"
+            "lowered the maximum number of connections to fit the open file limit"
         );
     }
     connections

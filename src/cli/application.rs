@@ -46,9 +46,9 @@ pub(super) fn protected(path: &Path) -> Result<Resolved, CertError> {
     {
         return Ok(resolved);
     }
-    let detail = "another user can change this path, and so could make root run any command when \
-        a certificate is renewed; check the contents, change the owner to root, and run chmod \
-        go-w on the path";
+    let detail = "another user can change this path, which would let that user run commands as root when a \
+         certificate is renewed; check the contents, change the owner to root, and run chmod go-w \
+         on the path";
     Err(CertError::Content { what: path.display().to_string(), detail: detail.to_owned() })
 }
 

@@ -191,7 +191,7 @@ pub fn of_body(error: &(dyn std::error::Error + 'static)) -> Status {
 
 pub fn json_too_large(limit: usize) -> Status {
     let status = Status::resource_exhausted(format!(
-        "etcdserver: the request has more than {limit} bytes, which is the limit for JSON requests"
+        "etcdserver: the request has more than {limit} bytes, the maximum size of a JSON request"
     ));
     refused(Refusal::RequestSize, status)
 }
@@ -216,8 +216,8 @@ pub fn request_never_ends(timeout: Duration) -> Status {
 
 pub fn request_too_slow() -> Status {
     let status = Status::deadline_exceeded(
-        "etcdserver: the client sent less than 64 KiB/s for 10 s while other clients were waiting \
-         for the memory that its request occupied",
+        "etcdserver: the request was canceled to free memory for other clients, because the \
+         client sent less than 64 KiB/s for 10 s",
     );
     refused(Refusal::SlowRequest, status)
 }
@@ -245,14 +245,15 @@ pub fn watch_response_too_large(limit: usize) -> Status {
 /// Clients resume their watchers after this code, and then learn of the compaction.
 pub fn watch_interrupted() -> Status {
     Status::unavailable(
-        "etcdserver: the watch was interrupted, because a large revision was compacted or became \
-         unreadable while its events were being sent",
+        "etcdserver: the watch was interrupted partway through the events of a large revision, \
+         because that revision was compacted or became unreadable",
     )
 }
 
 pub fn snapshot_not_read() -> Status {
     let status = Status::deadline_exceeded(
-        "etcdserver: the snapshot was read too slowly; save it on a machine nearer to this member",
+        "etcdserver: the snapshot was read too slowly by the client, so the transfer was \
+         canceled; save the snapshot from a machine with a faster connection to this member",
     );
     refused(Refusal::SlowReader, status)
 }
@@ -327,7 +328,7 @@ pub fn is_unrecorded(status: &Status) -> bool {
 
 pub fn too_many_alarms(limit: usize) -> Status {
     let status = Status::resource_exhausted(format!(
-        "etcdserver: too many alarms are raised, {limit} are allowed"
+        "etcdserver: too many alarms are raised; the limit is {limit}"
     ));
     refused(Refusal::Alarms, status)
 }

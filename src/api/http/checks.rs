@@ -81,7 +81,8 @@ impl Checks {
         let registry = &backend.registry;
         let last = registry.gauge_vec(
             "etcd_server_healthcheck",
-            "The last result of each check of /livez and /readyz: 1 is good.",
+            "The latest result of each /livez and /readyz check: 1 if the check passed, 0 if it \
+             failed.",
             &["name", "type"],
         );
         let count = registry.counter_vec(
@@ -174,7 +175,8 @@ impl Checks {
             for error in self.backend.refused_files() {
                 let _ = writeln!(
                     lines,
-                    "[!]certificate files refused, the last good ones are used: {error}"
+                    "[!]certificate files refused; the member keeps using the last valid files: \
+                     {error}"
                 );
             }
         }

@@ -111,7 +111,7 @@ fn key(request: &Request) -> Result<String, Status> {
     if STANDARD.decode(key).is_ok_and(|bytes| bytes.len() == KEY_BYTES) {
         return Ok(key.to_owned());
     }
-    Err(errors::no_websocket("have 16 bytes in base64 as the header Sec-WebSocket-Key"))
+    Err(errors::no_websocket("have a Sec-WebSocket-Key header of 16 base64-encoded bytes"))
 }
 
 /// Computes `Sec-WebSocket-Accept`.

@@ -24,7 +24,7 @@ const TERM_JUMP: u64 = 1_000_000;
 /// Why a timeline cannot continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Divergence {
-    #[error("the endpoints belong to another cluster, {0:x}")]
+    #[error("the endpoints belong to another cluster ({0:x}), not to the archived cluster")]
     OtherCluster(u64),
     #[error(
         "the cluster was restored or has lost its data: its Raft term went from {from} to {to}"
@@ -43,15 +43,15 @@ pub(super) enum Divergence {
     #[error("the cluster did not send revision {0}, which leaves a gap in the archive")]
     Missing(i64),
     #[error(
-        "the revisions up to {0} differ from the archived revisions: the cluster was restored, \
-         or --encrypt-to has changed"
+        "the cluster's revisions up to {0} differ from the archived revisions: the cluster was \
+         restored, or --encrypt-to has changed"
     )]
     Differs(i64),
     #[error("--encrypt-to has changed")]
     Recipients,
     #[error(
-        "the archive has no recorded change to compare with the cluster, so the archive agent \
-         cannot confirm that this is the same cluster"
+        "the archive agent cannot confirm that the endpoints belong to the archived cluster, \
+         because the archive has no recorded change to compare"
     )]
     Unproven,
     #[error("the archive's latest timestamps are {0} s ahead of this machine's clock")]

@@ -43,8 +43,8 @@ impl Agent {
         let after = settings.retention();
         if settings.cluster.is_some() && (after.age < before.age || after.count < before.count) {
             self.monitor.warn(&format!(
-                "this agent's --keep-for or --keep-snapshots setting shortens the retention; \
-                 previously, the archive was {text}"
+                "this agent's --keep-for or --keep-snapshots setting shortens the retention, so \
+                 backups will be deleted sooner; until now, the archive was {text}"
             ));
         }
         if settings.write(&self.store).await.is_err() {

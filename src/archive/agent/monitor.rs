@@ -175,17 +175,17 @@ impl Monitor {
             ),
             lag: gauge(
                 "etcd_rs_archive_lag_seconds",
-                "Seconds since the newest time that can be restored.",
+                "Age of the archive's latest restore point, in seconds.",
             ),
             revision: gauge("etcd_rs_archive_revision", "The newest revision in the archive."),
             last_success: gauge(
                 "etcd_rs_archive_last_success_timestamp_seconds",
-                "The newest time that can be restored.",
+                "Unix time of the archive's latest restore point.",
             ),
             last_snapshot: gauge(
                 "etcd_rs_archive_last_snapshot_timestamp_seconds",
-                "Unix time of the newest snapshot in the current backup; 0 if there is no \
-                 snapshot or another archive agent is active.",
+                "Unix time of the newest archived snapshot of the running cluster. The value is 0 \
+                 if there is no snapshot, or if another archive agent is active.",
             ),
             spool: gauge(
                 "etcd_rs_archive_spool_bytes",

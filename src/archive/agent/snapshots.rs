@@ -255,9 +255,10 @@ impl Snapshots<'_> {
             agent.store.upload(&name.path(timeline.id), file, recipients, progress).await?;
         let plain = byte_size(size);
         let stored = byte_size(stored);
-        agent
-            .monitor
-            .info(&format!("saved a snapshot of revision {revision}: {plain} as {stored}"));
+        agent.monitor.info(&format!(
+            "saved a snapshot of revision {revision}: {plain} of data, which takes {stored} \
+                 in the archive"
+        ));
         // A request that came during the snapshot may be for later changes.
         for request in Request::all(&agent.store).await.unwrap_or_default() {
             if requests.contains(&request) {

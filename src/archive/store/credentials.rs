@@ -140,8 +140,12 @@ impl HttpService for SourceClient {
         let (head, body) = response.into_parts();
         let body = body.bytes().await?;
         let word = one_line(&body).filter(|word| is_url_path(&format!("/{word}")));
-        let word =
-            word.ok_or_else(|| invalid("the response is not a valid token or role name".into()))?;
+        let word = word.ok_or_else(|| {
+            invalid(
+                "the response of the AWS credentials service is not a valid token or role name"
+                    .into(),
+            )
+        })?;
         Ok(HttpResponse::from_parts(head, word.into()))
     }
 }

@@ -76,7 +76,7 @@ impl Bucket {
                 "the bucket {name:?} does not exist: create it, or check its name and AWS_ENDPOINT_URL"
             )
         } else if error.contains("UnknownIssuer") {
-            format!("{short}; set AWS_CA_BUNDLE to the file with the server's CA")
+            format!("{short}; set AWS_CA_BUNDLE to the path of the S3 server's CA certificate")
         } else if error.to_ascii_lowercase().contains("x-amz-checksum") {
             format!(
                 "{short}; Object Lock needs checksums, and {CHECKSUMS}=when_required turns them off"

@@ -273,7 +273,11 @@ fn a_bad_location_or_variable_is_named() {
     let no_keys = "AWS_ACCESS_KEY_ID=|AWS_SECRET_ACCESS_KEY=|AWS_EC2_METADATA_DISABLED=true";
     for (location, changes, expected) in [
         ("", "", "empty"),
-        ("a\x1bb", "", "\"a\\u{1b}b\": the location is empty or has a control character"),
+        (
+            "a\x1bb",
+            "",
+            "\"a\\u{1b}b\": the archive location must not be empty or contain a control character",
+        ),
         ("/dev/null", "", "not a directory"),
         ("gs://bucket", "", "specify a directory or s3://"),
         ("s3:/bucket", "", "write s3://"),

@@ -19,8 +19,8 @@ pub(super) fn check(rules: &[Rule]) -> Result<Vec<YamlError>, YamlError> {
             return Err(error(rule.line, text));
         } else if let Some(earlier) = hidden_by.filter(|_| rule.record || !is_general) {
             let text = format!(
-                "all or part of this audit rule is never reached: the rule in line {} decides \
-                 first; move this rule above that line",
+                "all or part of this audit rule is never reached, because the rule in line {} \
+                 matches the same requests first; move this rule above that line",
                 earlier.line
             );
             if rule.record && !earlier.record {
@@ -28,8 +28,9 @@ pub(super) fn check(rules: &[Rule]) -> Result<Vec<YamlError>, YamlError> {
             }
             warnings.push(error(rule.line, &text));
         } else if !records(&rules[index..]) && !is_general {
-            let text = "this rule excludes only requests that no later rule would record; move this rule \
-                 above the rules with `record: true`";
+            let text = "this `record: false` rule has no effect, because the first matching rule applies \
+                 and no later rule records anything; move this rule above the rules with `record: \
+                 true`";
             warnings.push(error(rule.line, text));
         }
     }

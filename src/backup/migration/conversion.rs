@@ -216,9 +216,10 @@ impl Plan {
         let v2_prefix = Some(settings.v2_prefix.clone()).filter(|it| is_served && !it.is_empty());
         if let Some(prefix) = v2_prefix.as_ref().filter(|_| v2.is_reverted) {
             return Err(BackupError::NotConvertible(format!(
-                "`etcdutl revert` has put the keys of API version 2 into the Go etcd's own v2 \
-                 store, and the keys below {prefix} would replace them: remove \
-                 --experimental-enable-v2v3; the keys below {prefix} remain available as v3 keys"
+                "converting with --experimental-enable-v2v3 would overwrite the v2 keys that \
+                 `etcdutl revert` saved in the Go etcd's v2 store with the keys below {prefix}: \
+                 remove --experimental-enable-v2v3; the keys below {prefix} remain available as \
+                 v3 keys"
             )));
         }
         Ok(Self { identity, is_sole, v2, v2_prefix, max_request_bytes: settings.max_request_bytes })
@@ -273,8 +274,9 @@ fn v2_of(source: &Source) -> Result<V2Content, BackupError> {
 pub fn check_v2(v2: &V2Content) -> Result<V2Summary, BackupError> {
     if v2.auth.enabled {
         return Err(BackupError::NotConvertible(format!(
-            "API version 2 has no authentication here ({}), so every client could read and write \
-             the v2 keys: to accept that, run `ETCDCTL_API=2 etcdctl auth disable` on the Go etcd",
+            "the cluster uses v2 authentication ({}), which etcd in Rust does not support, so \
+             after the conversion every client could read and write the v2 keys: to accept that, \
+             run `ETCDCTL_API=2 etcdctl auth disable` on the Go etcd",
             v2.auth
         )));
     }

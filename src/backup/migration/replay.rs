@@ -121,8 +121,8 @@ pub(super) fn check_grants(reader: &Reader, tail: &[Translated]) -> Result<(), B
         let Some((name, granted)) = entry.grant() else { continue };
         let before = || stored.role(name).map(|it| it.key_permission.clone()).unwrap_or_default();
         if auth::grant(roles.entry(name).or_insert_with(before), granted) {
-            let why = "the entry grants a role permission on a key range that the role already has, and \
-                 might not be committed";
+            let why = "this possibly uncommitted entry sets a role's permission on a key range for \
+                 which the role already has a permission";
             return Err(BackupError::Undecided { index: entry.index, why });
         }
     }
@@ -144,7 +144,8 @@ pub(super) fn replay(
             && reader.authorize(&caller, Demand::Txn(whole)).is_err()
             && reader.authorize(&caller, Demand::Txn(&checked)).is_ok()
         {
-            let why = "only etcd 3.5.27 and earlier allow the request with this user's permissions";
+            let why = "the user's permissions are sufficient for the request only in etcd 3.5.27 and \
+                 earlier";
             return Err(BackupError::Undecided { index: first.index, why });
         }
         let role = batch.first().and_then(|first| first.role_with_repeated_range(reader));

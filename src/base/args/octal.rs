@@ -7,8 +7,8 @@ pub fn warning(name: &str, text: &str) -> Option<String> {
     let decimal: i128 = text.replace('_', "").parse().ok()?;
     let octal = syntax::integer(text).ok().filter(|octal| *octal != decimal)?;
     Some(format!(
-        "{name}: {text} has a leading zero, so it is the octal number for {octal}; write {decimal} \
-         or {octal}"
+        "{name}: {text} has a leading zero, so it is read as an octal number and means {octal}; \
+         to avoid confusion, write {decimal} or {octal}"
     ))
 }
 

@@ -79,8 +79,8 @@ impl Account {
         match self.chmod_command(path) {
             Some(command) => format!("run `{command}`"),
             None => format!(
-                "check the target of {} and specify the file's real path, because a link owned by \
-                 one user points to another user's file",
+                "check where the link {} leads (the link and its target have different owners), \
+                 and specify the file's real path",
                 path.display()
             ),
         }

@@ -66,8 +66,8 @@ pub fn check_not_preempted(path: &Path) -> io::Result<()> {
 
 fn refusal(path: &Path, uid: u32, obstacle: &str) -> io::Error {
     io::Error::other(format!(
-        "the user with ID {uid} can redirect {} to other files while root is using it. \
-         {obstacle}; or stop that user's processes and set {TRUSTED}={uid}",
+        "the user with ID {uid} can redirect {} to other files, so the path is not safe for root \
+         to use. {obstacle}; or stop that user's processes and set {TRUSTED}={uid}",
         path.display()
     ))
 }

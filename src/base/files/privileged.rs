@@ -177,9 +177,9 @@ pub fn check_listable(dir: &Path) -> io::Result<()> {
     let is_limited = is_roots_command() && uid != 0 && !can_read_all();
     if is_limited && fs::read_dir(dir).is_err_and(|it| it.kind() == ErrorKind::PermissionDenied) {
         return Err(io::Error::other(format!(
-            "the command has switched from root to the owner of the destination, the user with ID \
-             {uid}, who cannot read this directory. Run the command with CAP_DAC_READ_SEARCH; or \
-             stop that user's processes and set {TRUSTED}={uid}"
+            "the user with ID {uid} cannot read this directory; the command runs as that user \
+             instead of root, because that user owns the destination. Run the command with \
+             CAP_DAC_READ_SEARCH; or stop that user's processes and set {TRUSTED}={uid}"
         )));
     }
     Ok(())

@@ -74,7 +74,7 @@ impl Notifier {
             }
         });
         if let Err(error) = &thread {
-            tracing::warn!(%error, "cannot talk to the service manager");
+            tracing::warn!(%error, "cannot start the thread that sends status notifications to systemd");
         }
         Self { queue: thread.is_ok().then(|| Arc::new(queue)), watchdog: None }
     }

@@ -128,7 +128,7 @@ impl Registry {
     pub fn exposed_keys(&self) -> IntGaugeVec {
         self.gauge_vec(
             "etcd_rs_private_key_exposed",
-            "Whether or not every user of the machine can read a private key in use. 1 is yes, 0 is no.",
+            "1 if a private key file that is in use is world-readable; otherwise 0.",
             &["file"],
         )
     }
@@ -167,7 +167,8 @@ impl Registry {
 
     /// Counts reads and applied batches slower than `--warning-apply-duration`.
     pub fn slow_applies(&self) -> IntCounter {
-        let help = "Reads and applied batches that took longer than the warning threshold.";
+        let help = "The total number of reads and write batches that took longer than \
+             --warning-apply-duration.";
         self.counter("etcd_server_slow_apply_total", help)
     }
 

@@ -104,7 +104,8 @@ impl TryFrom<String> for Lineage {
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
         Self::parse(&text).ok_or(
-            "invalid cluster identity: expected a hexadecimal ID, followed by MEMBER=ID pairs",
+            "cannot parse the cluster identity: expected a hexadecimal ID, followed by MEMBER=ID \
+             pairs",
         )
     }
 }

@@ -41,7 +41,7 @@ impl MemberId {
     /// daemon logs the command line for its own installation separately.
     pub fn replacement_advice(self) -> String {
         format!(
-            "A member cannot continue without all its data: run `etcd rejoin` on its machine to \
+            "A member that has lost data must be replaced: run `etcd rejoin` on its machine to \
              replace member {self}. Rejoining needs a quorum of the other members; if the quorum \
              is permanently lost, first run `etcd recover` on a member that has the data"
         )

@@ -22,7 +22,10 @@ const DASHES: &[u8] = b"-----";
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PemError {
-    #[error("a PEM block has no END line; the file is truncated; write it again atomically")]
+    #[error(
+        "a PEM block has no END line, so the file is truncated; replace the file atomically with \
+         a complete copy"
+    )]
     Truncated,
     #[error("malformed PEM line {0:?}")]
     BeginLine(String),

@@ -29,13 +29,14 @@ flags! { pub(crate) COMMON;
 
 pub(crate) const FORCE: Flag<bool> = Flag::new("force", "Replace existing files.");
 pub(crate) const SAN: Flag<Vec<String>> =
-    Flag::new("san", "More host names and addresses for the certificate.").placeholder("NAME,…");
+    Flag::new("san", "Additional host names and IP addresses to include in the certificate.")
+        .placeholder("NAME,…");
 pub(crate) const TTL: Flag<String> =
     Flag::new("ttl", "Validity, such as 12h, 1d12h, 2w or 10y.").placeholder("90d");
 pub(crate) const KEY_TYPE: Flag<String> = Flag::new(
     "key-type",
-    "Algorithm of new private keys. Default: the type of the old key, or else ecdsa.\n    curl \
-     on CentOS 7 needs rsa.",
+    "Algorithm of new private keys. Defaults to the existing key's type, or to ecdsa if\n    \
+     there is no key. curl on CentOS 7 needs rsa.",
 )
 .placeholder("ecdsa|rsa");
 pub(crate) const CACERT: Flag<String> =

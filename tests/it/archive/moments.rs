@@ -108,7 +108,7 @@ async fn a_cluster_that_restarts_empty_neither_replaces_nor_outlives_its_history
     assert_eq!(restored.history, History::of(&client).await);
     assert_mentions(&archive.succeeds(&["list"]), &[&format!("prune --timeline {}", timelines[0])]);
 
-    assert_mentions(&archive.fails(&["prune", "--timeline", &timelines[1]]), &["is not deleted"]);
+    assert_mentions(&archive.fails(&["prune", "--timeline", &timelines[1]]), &["were not deleted"]);
     archive.succeeds(&["prune", "--timeline", &timelines[0]]);
     assert_eq!(archive.timelines(), timelines[1..]);
     assert_eq!(archive.restored_state(&[]).await.history.keys, []);

@@ -95,7 +95,7 @@ fn a_copy_of_a_bucket_has_its_last_numbered_heartbeat() {
         assert_eq!(list["agent"]["revision"], 10);
         assert_mentions(
             &archive.succeeds(&["verify"]),
-            &["revisions 1 to 10; the restored data's and the cluster's hashes are equal"],
+            &["revisions 1 to 10; the restored data matches the cluster: the hashes are equal"],
         );
     }
 }

@@ -198,6 +198,7 @@ fn help_into_a_closed_pipe_is_no_error() {
 fn a_number_with_a_leading_zero_is_named_as_octal() {
     let server = Server::start(&Kind::Ours);
     let set = ended(&server, &["limit", "set", "certificate", "a", "--requests", "010"]).good();
-    let warning = "--requests: 010 has a leading zero, so it is the octal number for 8";
+    let warning =
+        "--requests: 010 has a leading zero, so it is read as an octal number and means 8";
     assert_eq!(set.stderr.matches(warning).count(), 1, "{set:?}");
 }

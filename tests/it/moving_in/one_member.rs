@@ -243,8 +243,8 @@ async fn a_write_that_only_old_permission_rules_allow_is_never_dropped() {
         // The database lags behind the log, as it may after any kill.
         fs::write(data.join("member/snap/db"), before).unwrap();
         if is_foreign {
-            let advice = "3.5.27 and earlier allow the request with this user's permissions, \
-                          so it is unknown whether the Go etcd accepted";
+            let advice = "permissions are sufficient for the request only in etcd 3.5.27 and earlier. \
+                  To resolve this, start the Go etcd";
             assert_says(&try_import(&data, &[]).unwrap_err(), advice);
             cluster.launch(0);
             assert_says(&refusal(&mut cluster.members[0]), advice);

@@ -54,8 +54,7 @@ async fn a_cluster_of_etcd_3_3_moves_in_and_back_twice_without_a_flag() {
         let expected = nodes(&address);
         let last = index(&address);
         old.all().for_each(|member| old.cluster.stop(member));
-        old.all()
-            .for_each(|member| assert_says(&revert(&old, member).1, "API version 2 is reverted"));
+        old.all().for_each(|member| assert_says(&revert(&old, member).1, "v2 data was written to"));
         old.start_go().await;
         old.wait_for_version();
         old.all().for_each(|member| assert_eq!(nodes(&old.address(member)), expected));
@@ -96,7 +95,7 @@ async fn uncommitted_v2_writes_give_the_go_etcd_the_same_nodes_and_index() {
         Log::open(&old.cluster.members[0]).extend(frames);
 
         assert_says(&revert(&old, 0).1, "the next leader will commit or drop");
-        assert_says(&revert(&old, 1).1, "API version 2 is reverted");
+        assert_says(&revert(&old, 1).1, "v2 data was written to");
         old.start_go().await;
         old.all().for_each(|member| assert_eq!(nodes(&old.address(member)), expected));
         eventually("one index", || (index(&address) == index(&old.address(1))).then_some(()));
@@ -123,7 +122,7 @@ async fn another_member_takes_over_from_one_that_dies_while_it_writes_them_under
     launch_by(&mut old.cluster, 1, &["env", "FAIL_POINT=v2-nodes:2"]);
     wait_log(&mut old.cluster.members[1], &["fail point v2-nodes reached"]);
     old.cluster.members[1].wait_end();
-    assert_says(&revert(&old, 1).1, "has not served with etcd in Rust yet");
+    assert_says(&revert(&old, 1).1, "has not served clients since its conversion");
     for member in [2, 1] {
         old.cluster.restart(member).await;
     }
@@ -206,7 +205,7 @@ async fn a_store_converts_once_its_v2_authentication_is_off_wherever_it_is_kept(
         assert_eq!(old.ctl(0, "get /a/other"), "");
 
         old.cluster.stop(0);
-        assert_says(&revert(&old, 0).1, "API version 2 is reverted");
+        assert_says(&revert(&old, 0).1, "v2 data was written to");
         if !flags.is_empty() {
             // The prefix counts only while version 2 is served.
             old.cluster.launch_with(0, &["--enable-v2"]);
@@ -258,7 +257,7 @@ async fn keys_that_no_conversion_brought_go_back_by_the_advice_of_revert() {
     old.start_ours().await;
     old.cluster.stop(0);
     let words = ["revert", "--data-dir=data", "--keep-v2"];
-    assert_says(&etcdutl(old.cluster.members[0].home(), &words).1, "API version 2 is reverted");
+    assert_says(&etcdutl(old.cluster.members[0].home(), &words).1, "v2 data was written to");
     old.start_go().await;
     assert_eq!(nodes(&address), expected);
 }

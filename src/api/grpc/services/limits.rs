@@ -40,10 +40,10 @@ fn warning(backend: &Backend, subject: &Kind) -> Option<&'static str> {
     let auth = backend.reader.auth();
     match subject {
         Kind::Prefix(_) if !backend.compacts_automatically && backend.near_quota.is_none() => Some(
-            "a prefix quota does not count old revisions, and this member keeps all of them: a \
-             client that overwrites keys within its quota can fill the store and raise NOSPACE \
-             for everyone. Set --auto-compaction-retention on every member, unless a client such \
-             as kube-apiserver compacts regularly",
+            "a prefix quota does not count old revisions, and this member never compacts \
+             automatically, so a client that overwrites keys within its quota can fill the store \
+             and raise NOSPACE for everyone. Set --auto-compaction-retention on every member, \
+             unless a client such as kube-apiserver compacts regularly",
         ),
         Kind::User(_) if !auth.is_enabled() => {
             Some("a user's rate limit has no effect until `etcdctl auth enable`")

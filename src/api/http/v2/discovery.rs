@@ -40,10 +40,10 @@ const MAX_NAME_LENGTH: usize = 64;
 const WELCOME: &str = "\
 This is a discovery service for etcd. The first members of a cluster find each other by a URL that they share:
 
-  curl http://HOST/new?size=3            prints one, good for one cluster and a week
-  etcd --name NAME --discovery URL ...   on each of the three machines
+  curl http://HOST/new?size=3            prints a discovery URL for one cluster, valid for a week
+  etcd --name NAME --discovery URL ...   run this on each of the three machines
 
-http://HOST/size/3/CLUSTER is such a URL, too, if nobody else uses the name CLUSTER.
+http://HOST/size/3/CLUSTER also works as a discovery URL, if nobody else uses the name CLUSTER.
 ";
 
 #[derive(Clone)]
@@ -87,7 +87,7 @@ async fn create(State(service): State<Service>, request: Request) -> Response {
     let size = requested.map_or(Some(DEFAULT_SIZE), |size| size.parse().ok());
     let Some(size) = size.filter(|size| (1..=MAX_MEMBERS).contains(size)) else {
         let text = format!(
-            "size={} is not a valid number of members; write 1 to {MAX_MEMBERS}\n",
+            "size={} is not a valid number of members; the size must be from 1 to {MAX_MEMBERS}\n",
             requested.unwrap_or_default()
         );
         return respond::text(StatusCode::BAD_REQUEST, text);
@@ -202,7 +202,8 @@ async fn below_named(
     let size = size.parse().ok().filter(|size| (1..=MAX_MEMBERS).contains(size));
     let (Some(size), true) = (size, is_name) else {
         let text = format!(
-            "write /size/3/NAME, with 1 to {MAX_MEMBERS} members and letters, digits, - and _\n"
+            "expected the path /size/N/NAME, where N is the number of members (1 to \
+             {MAX_MEMBERS}) and NAME consists of letters, digits, - and _\n"
         );
         return respond::text(StatusCode::BAD_REQUEST, text);
     };

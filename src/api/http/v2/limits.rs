@@ -17,8 +17,8 @@ pub(super) fn check_path(store: &Store, path: &Path) -> Result<(), V2Error> {
     let max_bytes = store.backend.settings.max_request_bytes;
     if bytes > max_bytes {
         let cause = format!(
-            "the path and the paths of its parent directories total {bytes} bytes, but \
-             --max-request-bytes allows {max_bytes}"
+            "the key's path is too long: together with the path of each parent directory, it \
+             takes {bytes} bytes, but --max-request-bytes allows {max_bytes}"
         );
         return Err(exceeded(Refusal::RequestSize, cause));
     }

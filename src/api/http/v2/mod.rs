@@ -70,7 +70,8 @@ pub fn discovery(backend: &Arc<Backend>) -> Router {
 pub fn switched_off(backend: &Backend) -> Router {
     metrics::Metrics::register(&backend.registry);
     let handler = || async {
-        let text = "404 page not found: API version 2 is served with --enable-v2\n";
+        let text = "404 page not found: API version 2 is disabled; to enable it, start etcd with \
+             --enable-v2\n";
         respond::text(StatusCode::NOT_FOUND, text)
     };
     Router::new().route("/v2/{*path}", any(handler))

@@ -122,14 +122,18 @@ impl Store {
         let read = read.map_err(|error| match error {
             ReadError::TooLarge(limit) => exceeded(
                 Refusal::ResponseSize,
-                format!("the directory holds more than {limit} bytes; read its nodes separately"),
+                format!(
+                    "the directory holds more than {limit} bytes, which is too much for one \
+                     response; read its keys and subdirectories separately"
+                ),
             ),
             error => V2Error::new(Code::RaftInternal, error),
         })?;
         if request.revision < self.backend.reader.v2_trimmed() {
             return Err(V2Error::new(
                 Code::EventsCleared,
-                "the revision was removed from the v2 event history during the read",
+                "the v2 event history was trimmed during this request, and no longer includes the \
+                 revision that was being read",
             ));
         }
         Ok(read)

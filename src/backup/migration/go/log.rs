@@ -19,8 +19,8 @@ const SECTOR: usize = 512;
 /// this remaining, the segment is damaged.
 const LONGEST_REST: u64 = 16 << 20;
 
-const HOLE: &str = "a record has a sector of zeros, and entries follow it; after a power cut, start \
-                    the Go etcd once, which drops those entries, stop it, and try again";
+const HOLE: &str = "a record in the middle of the WAL has a sector of zeros; if a power cut caused this, start \
+     the Go etcd once so that it drops the entries after that record, then stop it and try again";
 
 /// `walpb.Record`.
 #[derive(Clone, PartialEq, Message)]

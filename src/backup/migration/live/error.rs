@@ -43,8 +43,8 @@ pub enum FollowError {
     )]
     Overtaken { compacted: i64, read: i64 },
     #[error(
-        "revision {expected} is missing, the next one is {got}: the member that sent it lags \
-         behind the others; start the migration again"
+        "revision {expected} is missing: a lagging member of the old cluster sent revision {got} \
+         instead; start the migration again"
     )]
     Gap { expected: i64, got: i64 },
     #[error(

@@ -25,8 +25,9 @@ pub enum RevertError {
     NoSpace { folder: PathBuf, free: u64, needed: u64 },
     /// The log has an operation that may not be committed, and has no equal in the Go etcd's log.
     #[error(
-        "the member stopped during {0}, and nothing was changed: start it again with a majority \
-         of the others, and stop it once it serves; {REPLACE}"
+        "the member stopped during {0}, and nothing was changed: start the member again in a \
+         cluster that has a quorum, wait until it serves clients, stop it, and retry the revert; \
+         {REPLACE}"
     )]
     Unsettled(&'static str),
     #[error(
@@ -36,8 +37,9 @@ pub enum RevertError {
     )]
     NotListed(MemberId),
     #[error(
-        "the member has not served with etcd in Rust yet, and nothing was changed: start it with \
-         a majority of the other members, and stop it once it serves; {REPLACE}"
+        "the member has not served clients since its conversion to etcd in Rust, so it cannot be \
+         reverted yet, and nothing was changed: start the member in a cluster that has a quorum, \
+         wait until it serves clients, stop it, and retry the revert; {REPLACE}"
     )]
     NeverServed,
     #[error(

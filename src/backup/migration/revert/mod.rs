@@ -181,17 +181,17 @@ fn warnings(reader: &Reader, configuration: &Configuration, v2: &V2Content) -> V
     let warnings = [
         v2.is_used.then(|| {
             format!(
-                "API version 2 is reverted ({}): etcd 3.4 and 3.5 serve it with --enable-v2, but \
-                 not with --experimental-enable-v2v3; for etcd 3.6 or later, start etcd in Rust \
-                 again, and revert with --drop-v2",
+                "the v2 data was written to the Go etcd's v2 store ({}): etcd 3.4 and 3.5 serve \
+                 this data with --enable-v2, but not with --experimental-enable-v2v3; for etcd \
+                 3.6 or later, start etcd in Rust again, and revert with --drop-v2",
                 v2.counts()
             )
         }),
         (nodes > 0 && !v2.is_used).then(|| {
             format!(
                 "keys and directories of API version 2 are not reverted ({nodes}): the Go etcd \
-                 has them as keys of version 3 below /_etcd/v2/; to serve them through the v2 \
-                 API, start etcd in Rust again, and revert every member with --keep-v2"
+                 will see this data only as v3 keys below /_etcd/v2/; to serve the data through \
+                 the v2 API, start etcd in Rust again, and revert every member with --keep-v2"
             )
         }),
         (limits > 0).then(|| format!("limits are not reverted ({limits}): the Go etcd has no rate limits or prefix quotas")),

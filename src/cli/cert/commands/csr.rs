@@ -46,8 +46,9 @@ flags! { SIGN_FLAGS + [TTL, FORCE];
 
 pub(crate) static SIGN: Command = Command {
     description: "\
-The first argument sets the certificate's purpose, whatever the CSR requests. The SANs are those of
-the CSR, and are printed; --san overrides them. The certificate is written beside the CSR.",
+The first argument (server, peer or client) sets the certificate's purpose, overriding the CSR.
+The SANs are copied from the CSR unless you set --san, and are printed.
+The certificate is written beside the CSR.",
     example: "cert sign peer peer.csr",
     flags: SIGN_FLAGS,
     run: Some(|_, parsed, env| perform(sign, parsed, env)),
@@ -158,7 +159,8 @@ fn write_request(
         if old.public() != key.public() || old.hosts != leaf.hosts {
             let path = csr.display();
             return Err(CommandError::Failed(format!(
-                "{path} already exists with another key or other names; --force replaces it"
+                "{path} already exists and requests a certificate for another key or other host \
+                 names; use --force to replace the file"
             )));
         }
         steps.push(step(csr, Action::Kept, what));
@@ -191,8 +193,8 @@ pub(crate) fn sign(args: &Args, context: &Context) -> Result<Report, CommandErro
         && let Some(host) = request.hosts.iter().find(|host| is_reserved(host))
     {
         return Err(CommandError::Failed(format!(
-            "{} requests {host:?}, but names in etcd.invalid are reserved for members and \
-             issuers; specify other host names for the certificate with --san",
+            "{} requests {host:?}, but names in etcd.invalid are reserved for etcd's internal \
+             use; specify other host names for the certificate with --san",
             csr.display()
         )));
     }

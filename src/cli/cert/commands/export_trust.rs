@@ -37,8 +37,9 @@ pub(crate) fn run(args: &Args, _context: &Context) -> Result<Report, CommandErro
     let mut report = Report::default();
     if read(&layout.root()).ok().flatten().as_ref() != Some(&pem) {
         report.warn(format!(
-            "the root certificate was exported from {}, but the server's copy {} differs; if the \
-             CAs were replaced on another machine, run the command there",
+            "the root certificate was exported from {}, but the server's copy {} differs from the \
+             exported certificate; if the CAs were replaced on another machine, export the \
+             certificate on that machine",
             root.display(),
             layout.root().display()
         ));
@@ -63,7 +64,8 @@ pub(crate) fn run(args: &Args, _context: &Context) -> Result<Report, CommandErro
     report.note(format!("SHA-256 of the certificate: {whole}"));
     report.note(format!("SHA-256 of its key (SPKI):  {key}"));
     report.note_next(&[
-        "before you trust a copy of this certificate, compare its SHA-256 over a separate channel"
+        "before you trust a copy of this certificate, compare its SHA-256 fingerprint with the \
+         fingerprint above, sent over a separate channel"
             .to_owned(),
     ]);
     Ok(report)

@@ -39,7 +39,11 @@ fn a_v2_directory_that_is_too_large_to_list_can_be_deleted() {
     }
     let listing = request(server.address(), "GET", "/v2/keys/d");
     assert_eq!(listing.status, 400);
-    assert!(listing.body.contains("read its nodes separately"), "{}", listing.body);
+    assert!(
+        listing.body.contains("read its keys and subdirectories separately"),
+        "{}",
+        listing.body
+    );
     assert_eq!(request(server.address(), "DELETE", "/v2/keys/d?dir=true").status, 403);
     assert_eq!(request(server.address(), "DELETE", "/v2/keys/d?recursive=true").status, 200);
 }

@@ -45,10 +45,10 @@ pub(crate) fn prepare(
         .map_or(!cluster.initial_cluster.contains(','), |members| members.len() < 2);
     if !layout.has_ca() && (!is_alone || cluster.initial_cluster_state == ClusterState::Existing) {
         return Err(CommandError::Failed(format!(
-            "this member's cluster has other members, and {dir_name} has no certificates from \
-             the cluster's CA: issue the certificates on the machine with the CA keys \
-             (`etcd cert issue`, then copy \
-             nodes/NAME here), or run `{}`; if there is no CA yet, `{}` creates one",
+            "{dir_name} has no certificates, and a CA is not created automatically because the \
+             cluster has other members. Issue the certificates on the machine with the CA keys \
+             (`etcd cert issue`, then copy nodes/NAME here), or run `{}`. If the cluster has no \
+             CA yet, create the CA with `{}`",
             CertTask::Join { token: "TOKEN" }.command(layout.dir()),
             CertTask::Init.command(layout.dir())
         )));
@@ -64,8 +64,8 @@ pub(crate) fn prepare(
     let pki = Pki::create(layout, context::owner(args.get(&super::OWNER))?, context.now).map_err(
         |error| {
             CommandError::Failed(format!(
-                "{error}; the directory has to belong to the user of the service: \
-             install -d -o etcd -g etcd -m 0750 {dir_name}"
+                "{error}; the directory must belong to the user that runs etcd; to fix the owner, \
+                 run: install -d -o etcd -g etcd -m 0750 {dir_name}"
             ))
         },
     )?;
@@ -73,8 +73,8 @@ pub(crate) fn prepare(
     if pki.layout().is_separated() && pki.has_revocations()? {
         let file = missing.first().map(|path| path.display().to_string()).unwrap_or_default();
         let hint = format!(
-            "certificates have been revoked, so missing files are not created automatically, \
-             which could undo a revocation; create the file with `{}`",
+            "the file is not recreated automatically, because certificates have been revoked and \
+             a new certificate could restore revoked access; create the file with `{}`",
             CertTask::Init.command(pki.layout().dir())
         );
         return Err(CommandError::Failed(format!("{file} is missing; {hint}")));

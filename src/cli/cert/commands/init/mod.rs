@@ -46,11 +46,11 @@ flags! { FLAGS + [ADDRESS, NOW, SAN, TTL, KEY_TYPE, FORCE, DRY_RUN, YES, ACCEPT_
     CONFIG_OUT: String = "config-out",
         "Write the configuration to this file instead.", placeholder("FILE");
     IF_NEEDED: bool = "if-needed",
-        "Do nothing unless files are missing from the server's own --pki-dir. A service uses this\n    \
-             to create the files at its first start.";
+        "Run only if certificate files are missing from the server's own --pki-dir. A service\n    \
+             uses this flag to create the files at its first start.";
     ISSUER: Vec<String> = "issuer",
-        "URLs of the issuer (`etcd cert serve`) at which this machine's server renews its\n    \
-             certificates. Default: this machine.",
+        "URLs of the certificate issuer (`etcd cert serve`) at which this machine's server renews\n    \
+             its certificates. Default: this machine.",
         placeholder("URL,…");
 }
 
@@ -164,7 +164,7 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         let is_current = steps.iter().all(|step| step.action == Action::Kept)
             && machine.as_ref().is_some_and(Machine::runs_with_present_settings);
         if !is_current {
-            report.say("etcd.service was started with the current settings");
+            report.say("etcd.service was started and now uses the current settings");
             systemctl::stop()?;
         }
         systemctl::start()?;
@@ -371,7 +371,8 @@ fn check_kept(
     let Some(info) = info.first() else { return Ok(()) };
     if pki.purpose(info)?.is_none() {
         report.warn(format!(
-            "{} was issued by {:?}, which is not a CA of this directory; it was kept",
+            "{} was issued by {:?}, which is not a CA of this directory; the certificate was kept \
+             unchanged",
             path.display(),
             info.issuer
         ));
@@ -385,7 +386,8 @@ fn check_kept(
         let missing = missing.join(",");
         let renew = CertTask::AddHosts { name: &stem, hosts: &missing }.command(pki.layout().dir());
         report.warn(format!(
-            "{} was kept and is not valid for {missing}; to add the missing names: {renew}",
+            "the existing certificate {} was kept, but is not valid for {missing}; to add the \
+             missing names: {renew}",
             path.display()
         ));
     }
