@@ -12,8 +12,9 @@ const USAGE: &str = "\
 Usage:
   etcd reload PID
 
-Sends SIGHUP to a server or an issuer, which then reads its certificates again and reopens its logs.
-It refuses any other process, which the signal could terminate.
+Sends SIGHUP to a server or a certificate issuer, which then reloads its
+certificates and reopens its logs. Other processes are never signalled,
+because SIGHUP could terminate them.
 ";
 
 /// `args` are the words after `reload`.

@@ -11,7 +11,8 @@ use etcd_state::usage::{MAX_DEPTH, MAX_LIMIT, MAX_SEPARATOR_BYTES};
 pub const DEPTH: Flag<u64> =
     Flag::new("depth", "number of key levels to show below the prefix").default("4");
 pub const LIMIT: Flag<u64> =
-    Flag::new("limit", "maximum entries below each prefix, and in each list of keys").default("10");
+    Flag::new("limit", "maximum number of rows to show per prefix and per list of keys")
+        .default("10");
 pub const SEPARATOR: Flag<String> =
     Flag::new("separator", "separator between the levels of a key").default("/");
 

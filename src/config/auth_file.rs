@@ -95,8 +95,8 @@ fn permission(
         && scalar(node)?.contains('*')
         && lines.get(node.line.saturating_sub(1)).is_some_and(|line| line.contains('*'))
     {
-        let text = "* is not a wildcard: put the text before the * in `prefix`, or write a literal * as \
-             \"\\x2a\"";
+        let text = "* is not a wildcard: to match all keys with a prefix, use `prefix` without \
+             the *; to match a literal *, write \"\\x2a\"";
         warnings.push(at(node.line, text));
     }
     let open = Bytes::from_static(UNBOUNDED);
@@ -126,7 +126,7 @@ fn fields<'a, const N: usize>(
 
 fn entries(node: &Node) -> Result<&[Entry], YamlError> {
     let Content::Map(entries) = &node.content else {
-        return Err(at(node.line, "expected a map; write {} for an empty one"));
+        return Err(at(node.line, "expected a map; write {} for an empty map"));
     };
     let mut seen = BTreeSet::new();
     for (key, line, _) in entries {
@@ -143,7 +143,7 @@ fn entries(node: &Node) -> Result<&[Entry], YamlError> {
 fn list(node: &Node) -> Result<&[Node], YamlError> {
     match &node.content {
         Content::List(items) => Ok(items),
-        _ => Err(at(node.line, "expected a list; write [] for an empty one")),
+        _ => Err(at(node.line, "expected a list; write [] for an empty list")),
     }
 }
 

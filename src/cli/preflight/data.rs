@@ -52,7 +52,8 @@ pub(super) fn check(
     // A Go etcd that fails on our store leaves an empty database in it.
     if let Ok(Contents::Member(_)) = inspect(&directory, member.wal_dir.as_deref()) {
         return report.refused(format!(
-            "{} {}: start this binary on the directory, or go back with `etcdutl revert`",
+            "{} {}: start this binary on the directory, or convert the directory back for the Go \
+             etcd with `etcdutl revert`",
             directory.display(),
             Phrase::OwnStore
         ));
@@ -189,13 +190,14 @@ fn differences(loaded: &Loaded, findings: &Findings, report: &mut Report) {
     if findings.members.is_some_and(|members| members > 1) {
         report.differs(
             "Go and Rust members do not work together: this member is not ready until a majority \
-             runs this binary, and writes pause once during the migration",
+             of the members runs this binary, and writes pause once during the migration",
         );
     }
     if findings.auth_enabled != Some(false) {
         let condition = if findings.auth_enabled.is_some() { "as" } else { "if" };
         for rule in [
-            "permissions are also checked in nested transactions, for leases and for previous values",
+            "permissions are also checked in nested transactions, in lease requests, and when a \
+             request returns previous values",
             "a watch with --from-key needs permission to read all keys from that key on",
             "only the role root may compact",
             "status, member list and alarm list need a login",
@@ -215,8 +217,8 @@ fn differences(loaded: &Loaded, findings: &Findings, report: &mut Report) {
         );
     }
     report.differs(
-        "there will be no member/snap/db: a script that copies it fails, and a sidecar that needs \
-         it may delete the data directory",
+        "there will be no member/snap/db: scripts that copy this file will fail, and a sidecar \
+         that finds the file missing may delete the data directory",
     );
 }
 
@@ -228,7 +230,7 @@ fn old_clients(loaded: &Loaded, v2: V2Summary, report: &mut Report) {
         report.differs(if member.enable_v2 {
             format!(
                 "API version 2 keeps its data ({counts}) but not its past events: a watch from an \
-                 earlier index gets error 401, and its client must read again"
+                 earlier index gets error 401, and the client must read the keys again"
             )
         } else {
             format!("API version 2 has data ({counts}), and is served only with --enable-v2")
@@ -255,8 +257,8 @@ fn old_clients(loaded: &Loaded, v2: V2Summary, report: &mut Report) {
         loaded.provenance.iter().any(|it| it.name == "ca-file" && !it.value.is_empty());
     if is_tls && tls.trusted_ca_file.is_some() && !tls.client_cert_auth && !has_ca_file {
         report.differs(
-            "clients without a certificate are refused; etcd 3.3 served them unless it had \
-             --ca-file or --client-cert-auth: if there are such clients, remove --trusted-ca-file",
+            "clients without a certificate are refused; etcd 3.3 refused them only with --ca-file \
+             or --client-cert-auth. To keep serving such clients, remove --trusted-ca-file",
         );
     }
 }

@@ -118,8 +118,8 @@ fn check(source: &Source, current: &Launch) -> Result<Report, String> {
             for (name, meant) in misspelt_protections(&source.launch.variables, &loaded.provenance)
             {
                 report.refused(format!(
-                    "{name} is ignored, so the member would run without that protection: rename \
-                     the setting to {meant}, or remove it"
+                    "{name} is ignored, so the member would run without the intended security \
+                     setting: rename the setting to {meant}, or remove it"
                 ));
             }
             source.check_same_directory(&loaded.config.member.data_dir)?;

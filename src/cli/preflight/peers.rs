@@ -69,8 +69,8 @@ fn own_certificate(config: &Config, report: &mut Report) {
         && info.ip_addresses.is_empty()
     {
         report.refused(format!(
-            "{} names no host or address (SAN), so the other members would refuse it: give each \
-             member a certificate that names the host of its peer URL",
+            "{} names no host or address (SAN), so the other members would refuse this \
+             certificate: give each member a certificate that names the host of its peer URL",
             path.display()
         ));
     }
@@ -85,8 +85,8 @@ fn own_scheme(config: &Config, own: &Member, report: &mut Report) {
             && let Some(url) = advertised.iter().find(|url| url.authority == listed.authority)
         {
             report.differs(format!(
-                "this member advertises {url} and is listed at {listed}, so the other members \
-                 may not be able to connect to it, which can hold up their conversion: first run \
+                "this member advertises {url} and is listed at {listed} in the member list. The \
+                 other members may fail to connect, which can delay their migration: first run \
                  `etcdctl member update {} --peer-urls={url}`",
                 own.id
             ));

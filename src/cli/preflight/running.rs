@@ -98,8 +98,9 @@ pub(super) async fn check_stays_closed(config: &Config, report: &mut Report) {
         for url in urls.iter().filter(|url| is_open && url.scheme.is_tls()) {
             if handshake(url).await.is_some_and(|found| found.requests_certificate) {
                 report.refused(format!(
-                    "the running member demands a certificate at {url}, and with these settings \
-                     anybody could connect: check the settings for a typo, or set {flag}"
+                    "the running member demands a certificate at {url}, but with the checked \
+                     settings anybody could connect after the migration: check the settings for a \
+                     typo, or set {flag}"
                 ));
             }
         }

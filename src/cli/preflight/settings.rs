@@ -61,8 +61,8 @@ fn overrides(file: &str, loaded: &Loaded, report: &mut Report) {
     if !origins.is_empty() {
         report.differs(format!(
             "the Go etcd ignores these settings when it reads {file}, but this binary lets them \
-             override the file: {}; remove them to keep the values in the file (the packages do \
-             this when they replace a Go etcd)",
+             override the file: {}; remove these settings to keep the values in the file \
+             (replacing the Go etcd with the deb or rpm package does this for you)",
             origins.join(", ")
         ));
     }

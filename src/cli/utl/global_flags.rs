@@ -12,11 +12,11 @@ const EMULATED_VERSION_VARIABLE: &str = "ETCDUTL_EMULATED_VERSION";
 
 flags! { pub(super) GLOBAL;
     EMULATED_VERSION: String = "emulated-version",
-        "etcd version whose output format to use: 3.5 or 3.7; also ETCDUTL_EMULATED_VERSION",
+        "format output like this etcd version: 3.5 or 3.7 (or set ETCDUTL_EMULATED_VERSION)",
         default("3.5");
     TIMEOUT: Duration = "timeout",
-        "time to wait for the lock of a running member, 0 for no limit (default: no \
-         wait; 10s in 3.7 mode)";
+        "time to wait for a member to unlock its data directory, 0 for no limit (default: no \
+         wait; 10s when emulating 3.7)";
     WRITE_OUT: String = "write-out", "output format: fields, json, protobuf, simple or table",
         default("simple"), short('w');
 }

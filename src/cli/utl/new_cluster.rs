@@ -16,9 +16,11 @@ use etcd_storage::datadir::{as_owner, pinned_target};
 use etcd_storage::encryption::MasterKeys;
 use etcd_storage::new_data_dir::NewDataDir;
 
-pub const ADVERTISE: Flag<String> =
-    Flag::new("initial-advertise-peer-urls", "peer URLs of this member, as the cluster knows them")
-        .default("http://localhost:2380");
+pub const ADVERTISE: Flag<String> = Flag::new(
+    "initial-advertise-peer-urls",
+    "peer URLs of this member to advertise to the rest of the cluster",
+)
+.default("http://localhost:2380");
 pub const INITIAL_CLUSTER: Flag<String> =
     Flag::new("initial-cluster", "initial cluster configuration: all members")
         .default("default=http://localhost:2380");

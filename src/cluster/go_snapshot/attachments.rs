@@ -62,8 +62,8 @@ impl Attachments {
         let limit = room.min(MAX_JSON_BYTES);
         if length > limit {
             return Err(io::Error::other(format!(
-                "the snapshot's attachments (CA certificates and cluster settings) have {length} \
-                 bytes, above the limit of {limit} bytes"
+                "the snapshot's attachments (CA certificates and cluster settings) are {length} \
+                 bytes long, which exceeds the limit of {limit} bytes"
             )));
         }
         let mut json = vec![0; usize::try_from(length).map_err(io::Error::other)?];

@@ -154,7 +154,7 @@ impl CrlPeers {
                         "from-member" = %member,
                         error = %refusal,
                         hidden,
-                        "refused a revocation list of another member"
+                        "refused a revocation list received from another member"
                     );
                 });
             }

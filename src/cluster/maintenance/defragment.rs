@@ -47,8 +47,8 @@ pub enum DefragmentError {
     /// Live records are rewritten before the old files are deleted, and the disk has no room for
     /// that.
     #[error(
-        "defragmenting needs {needed} bytes of temporary disk space, and too little space would \
-         stay free"
+        "defragmenting needs {needed} bytes of temporary disk space, which would leave too little \
+         space free; free disk space and try again"
     )]
     NoSpace { needed: u64 },
     /// Writes arrive faster than the disk can store them.

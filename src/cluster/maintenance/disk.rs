@@ -162,8 +162,8 @@ impl DiskWatch {
                 tracing::warn!(
                     took = ?took,
                     "election-timeout" = ?parts.election,
-                    "the disk is slower than the election timeout: such slow WAL syncs can cause \
-                     leader elections"
+                    "the disk is slower than the election timeout allows: a WAL sync exceeded the \
+                     timeout, which can cause leader elections"
                 );
             }
             *slow = Some(Slow { took, until: now + REMEMBERED });

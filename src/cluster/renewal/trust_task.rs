@@ -67,13 +67,13 @@ pub fn start_trust_updates(
         loaded_generation: None,
         generation_gauge: registry.gauge(
             "etcd_rs_tls_trust_generation",
-            "The generation number, assigned by the certificate issuer, of the trusted CAs that \
-             this member has loaded.",
+            "The version of the trusted CA list that this member has loaded from the certificate \
+             issuer.",
         ),
         roots_gauge: registry.gauge(
             "etcd_rs_tls_trusted_roots",
-            "The number of the certificate issuers' root CAs that this member trusts; 2 during a \
-             CA rotation.",
+            "The number of trusted root CAs that this member has from the certificate issuer; 2 \
+             during a CA rotation.",
         ),
         up_gauge: registry.gauge_vec(
             "etcd_rs_tls_issuer_up",
@@ -104,8 +104,8 @@ fn layout(config: &Config) -> Option<Layout> {
             tracing::warn!(
                 trusted = %used.map(|path| path.display().to_string()).unwrap_or_default(),
                 expected = %own.display(),
-                "this server's trusted CA file is not the file that the certificate issuer \
-                 maintains; update the file by hand when the CAs are replaced"
+                "this server uses a custom trusted CA file, which the certificate issuer does not \
+                 update; update the custom file by hand when the CAs are replaced"
             );
             return None;
         }

@@ -159,8 +159,8 @@ impl<'a> Inquiry<'a> {
             return None;
         }
         tracing::info!(
-            "asking the unreachable members again whether this machine was re-added to the \
-             cluster with a new member ID"
+            "some members did not respond; asking them again whether this machine was re-added to \
+             the cluster with a new member ID"
         );
         let join = |url: &Url, cluster: &ListedCluster| {
             let views = heard.iter().cloned().chain([(url.clone(), cluster.clone())]).collect();

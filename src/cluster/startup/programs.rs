@@ -72,8 +72,8 @@ pub struct Missing {
 /// This member was stopped before a change of members that another one has.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error(
-    "member {0} has a newer list of members than this member: start the Go etcd on both once \
-     more, wait until they are healthy, and repeat the migration"
+    "member {0} has a newer list of members than this member: start the Go etcd on both members \
+     again, wait until both are healthy, and repeat the migration"
 )]
 pub struct StaleMembers(MemberId);
 

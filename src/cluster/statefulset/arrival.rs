@@ -207,8 +207,9 @@ impl Pod {
     pub(super) fn hold(&self) -> bool {
         let created = fs::File::create(self.hold_file());
         if let Err(error) = &created {
-            tracing::warn!(%error, file = %self.hold_file().display(), "failed to create the file that stops this pod from starting with outdated data \
-                 after a restore or recovery");
+            tracing::warn!(%error, file = %self.hold_file().display(), "failed to create a marker \
+                 file; without that file, this pod could start with outdated data after a restore \
+                 or recovery");
         }
         created.is_ok()
     }

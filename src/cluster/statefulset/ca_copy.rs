@@ -48,8 +48,8 @@ impl CaCopy {
             let wrapped = WrappedKey { master_id, bytes: STANDARD.decode(bytes)? };
             let key = self.keys.all().find_map(|master| master.unwrap_key(&wrapped).transpose());
             let key = key.ok_or(
-                "the copy of the CA keys on this pod's volume is encrypted with another master \
-                 key than --encryption-key or --encryption-old-keys",
+                "the copy of the CA keys on this pod's volume cannot be decrypted: the required \
+                 master key is in neither --encryption-key nor --encryption-old-keys",
             )??;
             entries = Cipher::new(&key)?.decrypt(CONTEXT, &entries)?.into();
         }

@@ -65,8 +65,8 @@ fn is_dispensable(voters: &[Option<PeerState>], has_learner: bool) -> Result<(),
     let can_improve = has_learner || responding().count() < voters.len();
     if can_improve && 2 * responding().count() <= voters.len() + 1 {
         return Err(
-            "the other voters have no quorum without this member, since a pod is down or is \
-             joining",
+            "the other voters would have no quorum without this member, because another pod is \
+             down or still joining",
         );
     }
     if responding().any(|one| responding().any(|other| one.unconnected.contains(&other.id))) {

@@ -66,8 +66,8 @@ impl Pod {
             }
             Err(format!(
                 "this member's data belongs to the cluster with the identity {own}, but the \
-                 ConfigMap {name} records {recorded}; the cluster may have been restored or \
-                 recovered without this member"
+                 ConfigMap {name} records the identity {recorded}; the cluster may have been \
+                 restored or recovered without this member"
             ))
         };
         tokio::select! {
@@ -120,8 +120,8 @@ impl Pod {
         }
         let name = record::name(self);
         format!(
-            "the ConfigMap {name} requests a recovery or shows that the cluster was restored or \
-             recovered from other data, so this member is restarting"
+            "this member is restarting: according to the ConfigMap {name}, either a recovery is \
+             requested, or the cluster was restored or recovered from other data"
         )
     }
 
@@ -170,8 +170,9 @@ impl Pod {
             "log-term" = term,
             "log-index" = index,
             "this pod has its data, but the cluster has no quorum. Start the pods that are down. \
-             If a majority of the volumes is lost, restore a backup, or continue with the data of \
-             the pod that has the highest log-term, then log-index; to choose this pod, run {}",
+             If a majority of the volumes is lost, restore a backup, or recover from the pod with \
+             the newest data. That pod logs the highest log-term (in a tie, the highest \
+             log-index). To recover from this pod, run {}",
             record::recover_command(self, self.name())
         );
     }

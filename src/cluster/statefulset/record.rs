@@ -49,7 +49,10 @@ impl Record {
         let object = pod.api.get("configmaps", &name).await?;
         let parse = |text: &String| {
             HistoryId::parse(text.trim()).ok_or_else(|| {
-                format!("the key {HISTORY} of the ConfigMap {name} is not an ID: {text:?}")
+                format!(
+                    "the key {HISTORY} of the ConfigMap {name} must contain the cluster's \
+                     identity, but has the invalid value {text:?}"
+                )
             })
         };
         let history = object.data.get(HISTORY).map(parse).transpose()?;

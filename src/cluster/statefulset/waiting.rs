@@ -13,14 +13,16 @@ pub(super) fn describe(pod: &Pod, wait: &PodWait, facts: &Facts) -> String {
     match wait {
         PodWait::Cas(wait) => for_cas(pod, wait, &record),
         PodWait::RestoreMayRepeat(id) => for_restore(pod, id, &record),
-        PodWait::Unconfirmed => "this pod will serve clients once the Kubernetes API or all other \
-                                 members confirm that the cluster was not restored or recovered \
-                                 from other data"
-            .to_owned(),
+        PodWait::Unconfirmed => {
+            "this pod is not serving clients yet, because its data may be outdated; waiting for \
+             the Kubernetes API or all other members to confirm that the cluster was not restored \
+             or recovered from other data"
+                .to_owned()
+        }
         PodWait::Unrecorded { own: own @ History::Named(_), pods: others } => format!(
             "the ConfigMap {} does not record the cluster's identity, and {} may have newer data \
-             than this pod: start those pods, or scale the StatefulSet back up. If this pod has \
-             missed no recovery and no restore, run {}",
+             than this pod: start those pods, or scale the StatefulSet back up. If the cluster \
+             was not recovered or restored while this pod was down, run {}",
             record::name(pod),
             pods(pod, others.iter().copied()),
             record::record_command(pod, *own)
@@ -53,8 +55,8 @@ pub(super) fn describe(pod: &Pod, wait: &PodWait, facts: &Facts) -> String {
         }
         PodWait::NoQuorumOfRecorded { recorded, own } => format!(
             "this pod's data belongs to the cluster with the identity {own}, but the ConfigMap {} \
-             specifies the cluster {recorded}, which has no quorum: start the other pods; if this \
-             pod has the right data, run {go_on_here}",
+             specifies a different cluster, {recorded}, which has no quorum: start the other \
+             pods. To recover the cluster from this pod's data instead, run {go_on_here}",
             record::name(pod)
         ),
         PodWait::EmptyCluster => format!(
@@ -65,7 +67,7 @@ pub(super) fn describe(pod: &Pod, wait: &PodWait, facts: &Facts) -> String {
         ),
         PodWait::Held => format!(
             "the cluster may have been restored or recovered without this pod: start the other \
-             pods; if this pod has the right data, run {go_on_here}"
+             pods. To recover the cluster from this pod's data instead, run {go_on_here}"
         ),
         PodWait::Surplus { replicas } => format!("the StatefulSet has only {replicas} replicas"),
         PodWait::Rejoin(obstacle) => explain(pod, obstacle, facts),
@@ -111,8 +113,8 @@ fn for_restore(pod: &Pod, id: &str, record: &ClusterRecord) -> String {
 
 fn unreadable_claims(record: &ClusterRecord) -> Option<String> {
     Some(format!(
-        "The PVCs of scaled-down pods may have data, and cannot be read ({}): upgrade the chart, \
-         or let the pod's Role get persistentvolumeclaims",
+        "The PVCs of scaled-down pods may have data, but this pod cannot look them up ({}): \
+         upgrade the chart, or grant the pod's Role permission to get persistentvolumeclaims",
         record.claims_error.as_ref()?
     ))
 }
@@ -139,8 +141,8 @@ fn unmounted(pod: &Pod, record: &ClusterRecord) -> Option<String> {
     let needed = record.unmounted.last()? + 1;
     Some(format!(
         "this pod has no data and will not bootstrap a cluster, since the PVCs of {} may have \
-         data. Set replicas back to their earlier number, at most {needed}. If those PVCs are \
-         leftovers, restore a backup, or delete the PVCs",
+         data. Set replicas back to the previous value, at most {needed}. If those PVCs are no \
+         longer needed, either restore a backup, or delete the PVCs",
         pods(pod, record.unmounted.iter().copied())
     ))
 }
@@ -170,14 +172,15 @@ fn explain(pod: &Pod, obstacle: &Obstacle, facts: &Facts) -> String {
             recover_command(pod, only)
         ),
         [_, ..] => format!(
-            "of {}, choose the pod that logs the highest log-term, then log-index, and continue \
-             with its data by running {}, or restore a backup",
+            "restore a backup, or recover from the pod with the newest data. To find that pod, \
+             compare the logs of {} and choose the highest log-term (in a tie, the highest \
+             log-index). Then run {}",
             survivors.join(" and "),
             recover_command(pod, "POD")
         ),
         [] => format!(
-            "no pod responds with data. Continue with the data of a stopped pod by running {}, \
-             restore a backup, or bootstrap an empty cluster by running {}",
+            "no reachable pod has data. You can continue with the data of a stopped pod by \
+             running {}, restore a backup, or bootstrap an empty cluster by running {}",
             recover_command(pod, "POD"),
             forget_command(pod)
         ),

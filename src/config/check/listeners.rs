@@ -54,7 +54,7 @@ fn plaintext_anywhere(stack: &Stack, config: &Config, found: &mut Diagnostics) {
         ] {
             for url in urls.iter().filter(open) {
                 found.error(format!(
-                    "--{flag} has {url} ({}), and {demand} allows no plaintext: write https://{}, \
+                    "--{flag} has {url} ({}), but {demand} allows no plaintext: write https://{}, \
                      with certificates (`etcd init` creates them), or {remedy}",
                     stack.describe(flag),
                     url.authority
@@ -73,7 +73,7 @@ fn plaintext_anywhere(stack: &Stack, config: &Config, found: &mut Diagnostics) {
         for url in urls.iter().filter(open).filter(|url| !url.is_local()) {
             found.warn(format!(
                 "--{flag} has {url}: anyone who can reach this URL can {may}, unencrypted; use \
-                 https, and --require-tls to enforce it"
+                 https, and set --require-tls to forbid plaintext URLs"
             ));
         }
     }

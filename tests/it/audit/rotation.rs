@@ -90,8 +90,8 @@ fn verify_says_what_it_has_not_checked() {
     for note in [
         "files read: 2\n",
         "files that contain no audit log lines: 1\n",
-        "earlier lines that are not in these files: 2\n",
-        "lines not verified by --anchor, which could have been rewritten: 2\n",
+        "earlier lines of the audit log that are not in these files: 2\n",
+        "lines not verified by --anchor (a rewrite of these lines would go undetected): 2\n",
         "audit.log.bak\n",
     ] {
         assert!(text.contains(note), "{note} in {text}");

@@ -109,7 +109,9 @@ fn the_journal_verifies_with_anchors_after_a_restart() {
         let (code, said) = verdict(&log, &[one]);
         assert!(code == 0 && said.contains("each of 2 chains is intact"), "{said}");
         assert!(
-            said.contains("not verified by --anchor, which could have been rewritten: 3"),
+            said.contains(
+                "not verified by --anchor (a rewrite of these lines would go undetected): 3"
+            ),
             "{said}"
         );
     }

@@ -75,7 +75,7 @@ fn a_backup_of_a_member_without_ca_keys_brings_back_trust_names_and_policy() {
     assert_refused(&new.etcd(&recover), "that member may still be running");
     first.power_off();
     second.power_off();
-    assert_refused(&second.etcd(&recover), "this machine's cluster has other members");
+    assert_refused(&second.etcd(&recover), "belongs to a cluster that has other members");
     assert_refused(&new.etcd(&format!("recover {backup} --yes")), "add --root-key");
     let wrong = first.certs.path("peer.key").display().to_string();
     assert_refused(&new.etcd(&(recovery(&new, &backup, &wrong) + " --force")), "has signed none");

@@ -145,8 +145,8 @@ async fn a_member_that_goes_another_way_is_named_and_serves_no_more() {
     cluster.stop(wrong);
     let said = [
         "found data inconsistency with peers: of everything applied up to entry",
-        "a quorum holds different data: remove this member from the cluster, delete its data \
-         directory",
+        "a quorum holds different data than this member: remove this member from the cluster, \
+         delete its data directory",
     ];
     does_not_start(&mut cluster, wrong, "--experimental-initial-corrupt-check", &said);
     let through = cluster.leader().await;

@@ -174,7 +174,7 @@ async fn a_watcher_of_all_keys_at_another_member_is_overtaken_only_at_the_last_m
         let _watch = stalled_watcher(&cluster, follower).await;
         for _ in 0..90 {
             overwrite(&client).await;
-            if let Some(warning) = logged(&cluster, writer, "that a watcher of all keys").pop() {
+            if let Some(warning) = logged(&cluster, writer, "client that watches all keys").pop() {
                 return Some(warning);
             }
         }

@@ -260,7 +260,7 @@ fn a_cluster_with_mutual_tls_and_users_gets_the_list_of_stricter_rules() {
             let outcome = of_process(&members[0].0, &access);
             ["members: 3", COMPACTION].iter().all(|it| outcome.said.contains(it)).then_some(outcome)
         });
-        reached.passes(&["need a login", "until a majority runs this binary"]);
+        reached.passes(&["need a login", "until a majority of the members runs this binary"]);
         assert_says(reached.section("Not checked:"), "the other members");
 
         members[0].0.signal("TERM");

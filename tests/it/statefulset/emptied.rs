@@ -98,7 +98,7 @@ async fn claims_that_cannot_be_read_prevent_a_bootstrap_and_no_repair() {
     let mut set = StatefulSet::declare(3);
     set.api.state().hides_claims = true;
     set.create(0..3);
-    set.logs(0, &["403", "Role get persistentvolumeclaims"]).await;
+    set.logs(0, &["403", "Role permission to get persistentvolumeclaims"]).await;
     assert!(set.api.data(CA_SECRET).is_empty() && set.api.get(RECORD, "history").is_none());
     set.api.state().hides_claims = false;
     set.voters(3).await;

@@ -29,8 +29,9 @@ pub(super) fn losses(
         plan.harms = recovery.trust.plan(&recovery.machine).harms;
     }
     if is_new_machine && revision > Some(1) {
-        let why = "this machine has data, and clients with certificates from its current CAs \
-                   would be rejected after the recovery; recover on a machine that is not in use";
+        let why = "this machine has data, and clients with certificates from this machine's \
+             current CAs would be rejected after the recovery; recover on a machine that is not \
+             in use";
         plan.harm(Harm::Access, why);
     }
     // Nobody depends on a service that was started too early and has taken no write.
@@ -46,9 +47,9 @@ pub(super) fn losses(
             )));
         }
         if is_new_machine && matches!(objection, Objection::Refuses(_)) {
-            let remedy = "This new machine has no certificate with which to ask the running \
-                server for its cluster ID. If that server is a member of this cluster, run the \
-                recovery on that server";
+            let remedy = "The running server's cluster ID is unknown, because this new machine \
+                 has no certificate to connect with. If the server belongs to the cluster that \
+                 you are recovering, run the recovery there";
             plan.harm(Harm::Data, format!("{objection}. {remedy}"));
             continue;
         }

@@ -47,7 +47,8 @@ pub(super) fn usable_config(machine: &Machine) -> Result<Config, CommandError> {
         } else {
             format!(
                 "add --root-key with the saved root.key, and this machine's --name and --address. \
-                 Without that key, first run `{init}`; every client then needs a new certificate"
+                 If root.key is lost, first run `{init}` to create new CAs; every client then \
+                 needs a new certificate"
             )
         };
         return Err(CommandError::Failed(format!("{} does not exist; {remedy}", file.display())));

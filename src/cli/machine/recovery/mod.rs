@@ -38,7 +38,7 @@ flags! { FLAGS + [ADDRESS, TRUST, ISSUER, CONFIG_FILE, DRY_RUN, YES, ACCEPT_LOSS
         placeholder("TIME");
     TO_REVISION: String = "to-revision", "Revision to restore from the archive.", placeholder("N");
     TIMELINE: String = "timeline",
-        "Which cluster history to restore, if `etcdctl archive list` shows several timelines.",
+        "Timeline (one cluster's history) to restore, if `etcdctl archive list` shows several.",
         placeholder("NAME");
     IDENTITY: Vec<String> = "identity", "Files with the age private keys of an encrypted backup.", placeholder("FILE,…");
     ENCRYPTION_KEY: String = "encryption-key",
@@ -46,7 +46,8 @@ flags! { FLAGS + [ADDRESS, TRUST, ISSUER, CONFIG_FILE, DRY_RUN, YES, ACCEPT_LOSS
          credential.", placeholder("FILE");
     KEY_FILE: String = "master-key-file", "An older name for --encryption-key.", placeholder("FILE");
     BUMP: String = "bump-revision",
-        "How far to raise the revision above the highest revision known before the recovery.", placeholder("1000000000");
+        "Amount to add to the highest known revision, so that revisions never go back.",
+        placeholder("1000000000");
     FORCE: bool = "force",
         "Accept every loss that the plan lists. You must still confirm, at the prompt or by \
          --yes.";
@@ -134,8 +135,9 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     if plan.is_done && facts.backup.is_some() && facts.is_written_since_recovery() {
         report.code = 1;
         report.warn(
-            "an interrupted run of `etcd recover` had already recovered from this source, and \
-             the writes since then were kept; to discard those writes, repeat the command",
+            "an interrupted run of `etcd recover` had already recovered from this backup, so this \
+             run kept the writes made since then; to restore the backup again and discard those \
+             writes, repeat the command",
         );
     }
     Ok(report)

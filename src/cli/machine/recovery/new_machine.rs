@@ -46,8 +46,9 @@ impl NewMachine {
         }
         if has_others {
             return Err(CommandError::Failed(format!(
-                "--root-key is for a new machine, and this machine's cluster has other members; \
-                 leave the flag out, and if no issuer is left, run `{}` afterwards",
+                "--root-key is for a new machine, but this machine already belongs to a cluster \
+                 that has other members; leave the flag out. If no machine with the CA keys is \
+                 left, run `{}` afterwards",
                 CertTask::RecoverCas.command(layout.dir())
             )));
         }
@@ -60,7 +61,8 @@ impl NewMachine {
             .filter_map(|word| word.trim_start_matches('-').split('=').next());
         if let Some(name) = names.find(|name| settings.get(name).is_none()) {
             return Err(CommandError::Usage(format!(
-                "with --root-key, --{name} would not be saved; put that setting into {} instead",
+                "with --root-key, --{name} would not be saved in the new member's configuration; \
+                 put that setting into {} instead",
                 machine.file.display()
             )));
         }

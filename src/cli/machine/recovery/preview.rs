@@ -134,8 +134,8 @@ fn age(date: Option<Date>) -> String {
         }
         Some(Date::Written(time)) => {
             format!(
-                "{} or more; estimated from the file's modification time, {}, which may be too \
-                 recent if the file was copied",
+                "{} or more; estimated from the file's modification time, {} (the data may be \
+                 older if the file was copied)",
                 since(time),
                 timestamp(time)
             )
@@ -165,12 +165,13 @@ fn losses(recovery: &Recovery, facts: &RecoveryFacts, plan: &RecoveryPlan) -> Ve
     );
     if let Some(error) = &recovery.read_error {
         losses.push(format!(
-            "this machine's current data, which is unreadable and will be moved to the set-aside \
-             directory: {error}"
+            "this machine's current data, which is unreadable and will be moved to a directory \
+             named set-aside: {error}"
         ));
     } else if facts.backup.is_some() && facts.start.contents.data().is_some() {
         losses.push(format!(
-            "this machine's current data, {}; the files will be moved to the set-aside directory",
+            "this machine's current data, {}; the files will be moved to a directory named \
+             set-aside",
             reach(facts.own_position())
         ));
     }

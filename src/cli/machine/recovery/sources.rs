@@ -138,7 +138,7 @@ impl SourceReader<'_> {
                         return Err(CommandError::Failed(format!(
                             "{} is truncated, or has no checksum. If it is the Go etcd's \
                              member/snap/db, run `etcdutl snapshot restore --skip-hash-check`, \
-                             and pass the directory that this command creates",
+                             and pass the restored directory to `etcd recover`",
                             path.display()
                         )));
                     }

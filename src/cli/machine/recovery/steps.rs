@@ -248,8 +248,8 @@ impl Recovery {
         let advice = format!("run the command on another member, or {backup}");
         CommandError::Failed(match &self.read_error {
             Some(error) if !is_damage(error) => format!(
-                "no copy of the store in {dir} could be opened: {error}. The store is unchanged, \
-                 and no damage was found in it; fix the cause, and repeat the command"
+                "cannot open a temporary copy of the store in {dir}: {error}. The store is \
+                 unchanged, and no damage was found in it; fix the cause, and repeat the command"
             ),
             Some(error) => format!(
                 "the store in {dir} cannot be read ({error}). If only its WAL is damaged, `{} \

@@ -24,11 +24,11 @@ use etcd_pki::certs::{
     certificates_in,
 };
 
-const UNRELATED_KEY: &str = "--root-key has signed none of the backup's CAs, so nothing was \
-    changed. Use the root.key of this cluster. If the CAs were replaced after the backup, use a \
-    later backup, or add --trust with the certificate file of a client that has renewed since. \
-    If another cluster has written to the same archive, select this cluster's history with \
-    --timeline";
+const UNRELATED_KEY: &str = "the key in --root-key has signed none of the backup's CAs, so \
+     nothing was changed. Use the root.key of this cluster. If the CAs were replaced after the \
+     backup, use a later backup, or add --trust with the certificate file of a client that has \
+     renewed its certificate since then. If another cluster has written to the same archive, \
+     select this cluster's history with --timeline";
 
 pub(super) enum TrustPlan {
     Keep,
@@ -155,12 +155,12 @@ impl TrustPlan {
             ),
             Self::Complete(vouched) if vouched.fit == RootFit::Unrelated => plan.change(
                 "keep this machine's CAs, although their root CA has signed none of the backup's \
-                 CAs. Unless the CAs were replaced after the backup, stop here and add \
-                 --root-key with this cluster's key",
+                 CAs. This is expected if the CAs were replaced after the backup. Otherwise, stop \
+                 here and add --root-key with this cluster's key",
             ),
             Self::Complete(_) => plan.change(
-                "keep this machine's CAs, name and address, and add the revocations and shared \
-                 server names from the backup",
+                "keep this machine's CAs, name and address, and add the revocations from the \
+                 backup, and the host names that all its server certificates share",
             ),
             Self::Restore(restoration) => {
                 restoration.list_changes(machine, &mut plan);
@@ -239,16 +239,16 @@ impl Restoration {
     fn list_losses(&self, machine: &Machine, plan: &mut Plan) {
         let Vouched { fit, client_cas, refused_cas, revoked, .. } = &self.vouched;
         if *fit == RootFit::Replaced {
-            let why = "the root CA of --root-key was replaced before the backup, so clients with \
-                the newer ca.crt would need this machine's ca.crt. Use the root.key that was \
-                saved after the replacement";
+            let why = "the root CA of --root-key was replaced before the backup, so clients that \
+                 trust only the newer root CA would reject this member until they get this \
+                 machine's ca.crt. Use the root.key that was saved after the replacement";
             plan.harm(Harm::Access, why);
         }
         for ca in subjects(refused_cas) {
             let why = format!(
-                "--root-key has not signed the backup's CA {ca:?}, so that CA's clients would be \
-                 rejected. To keep those clients, add --trust with your own copy of the CA \
-                 certificate, or with a client's certificate file"
+                "the key in --root-key has not signed the backup's CA {ca:?}, so that CA's \
+                 clients would be rejected. To keep those clients, add --trust with your own copy \
+                 of the CA certificate, or with a client's certificate file"
             );
             plan.harm(Harm::Access, why);
         }
@@ -303,8 +303,9 @@ impl Restoration {
         report.steps(&steps);
         for name in &self.vouched.uncertified_names {
             report.warn(format!(
-                "the server certificates' shared host name {name:?} was not restored, because no \
-                 certificate in the backup contains that name; if the name is yours, run: {}",
+                "the backup lists a host name to include in every server certificate, but \
+                 {name:?} was not restored, because no certificate in the backup contains that \
+                 name; if the name is yours, run: {}",
                 CertTask::AddSharedName.command(layout.dir())
             ));
         }
@@ -333,12 +334,15 @@ pub(super) fn advice(machine: &Machine) -> Vec<String> {
             CertTask::Revoke { serial: "NAME" }.command(dir)
         ),
         format!(
-            "if a lost member had no name, its admin client certificate is still accepted; if \
-             you have a copy of that file, revoke it:\n{}",
+            "if a lost member had no name, its admin client certificate is still accepted; to \
+             revoke that certificate, pass a copy of its file to:\n\
+             {}",
             CertTask::Revoke { serial: "FILE" }.command(dir)
         ),
         format!(
-            "on each client that can no longer reach an issuer:\n{}",
+            "on each client that can no longer reach a certificate issuer to renew its \
+             certificate:\n\
+             {}",
             CertTask::RenewAtNewIssuer.line_elsewhere(dir)
         ),
         format!(

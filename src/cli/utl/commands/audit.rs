@@ -15,8 +15,8 @@ use etcd_base::types::hex::{hex, unhex};
 
 flags! { FLAGS;
     ANCHOR: Vec<String> = "anchor",
-        "hash from an earlier verification that the log must still contain; pass one for each \
-         hash chain";
+        "fail unless the log contains this hash, printed by an earlier run; pass one hash per \
+         chain";
 }
 
 pub(super) static GROUP: Command = Command {
@@ -28,11 +28,11 @@ pub(super) static VERIFY: Command = Command {
     flags: FLAGS,
     arguments: Arguments::Any,
     run: Some(|_, parsed, _| verify(parsed)),
-    description: "Checks the hash chain of an audit log. Prints the first line that was \
-     changed or\n\
-                  removed, and then exits with 1. A single file is read after its rotated files;\n\
-                  several are read in the order of their lines, and - is standard input.\n\
-                  Only --anchor can show that the end was truncated or the chain rewritten.",
+    description: "Checks the hash chain of an audit log. Prints the first line that was changed \
+         or\n\
+         removed, and then exits with 1. If you pass one file, its rotated files are checked too.\n\
+         You may pass several files in any order, or - for standard input.\n\
+         Only --anchor can show that the end was truncated or the chain rewritten.",
     example: "audit verify /var/log/etcd/audit.log",
     ..command(
         "audit verify",
@@ -121,19 +121,19 @@ fn text(report: &Report) -> String {
         (report.files.len() as u64, "files read"),
         (report.empty_files, "files that contain no audit log lines"),
         (report.foreign_lines, "lines of other programs, not checked"),
-        (first_seq - 1, "earlier lines that are not in these files"),
+        (first_seq - 1, "earlier lines of the audit log that are not in these files"),
         (
             report.new_chains,
             "server restarts that began a new hash chain (earlier lines could be \
             missing)",
         ),
-        (report.crashes, "server restarts with no clean shutdown (Stop line) logged before them"),
+        (report.crashes, "server restarts that did not follow a logged clean shutdown (Stop line)"),
         (report.torn_writes, "incomplete writes"),
         (report.dropped_lines, "lines that the server dropped"),
         (report.anchored_lines, "lines verified by --anchor"),
         (
             lines - report.anchored_lines,
-            "lines not verified by --anchor, which could have been rewritten",
+            "lines not verified by --anchor (a rewrite of these lines would go undetected)",
         ),
     ] {
         if count > 0 {
@@ -141,7 +141,10 @@ fn text(report: &Report) -> String {
         }
     }
     for file in &report.unread_files {
-        let _ = writeln!(text, "not read, because its name is not that of a rotated file: {file}");
+        let _ = writeln!(
+            text,
+            "not read, because the file is not named like a rotated audit log: {file}"
+        );
     }
     if !report.ends_with_stop {
         text.push_str(

@@ -33,7 +33,8 @@ pub(super) static KEYGEN: Command = Command {
     arguments: Arguments::One,
     run: Some(|_, parsed, _| keygen(parsed)),
     description: "Writes a random master key for --encryption-key to a new file that only its owner can\n\
-                  read, and prints its ID. If the key is lost, its data cannot be recovered.",
+         read, and prints the key's ID. If the key is lost, the encrypted data cannot be\n\
+         recovered.",
     example: "encryption keygen /etc/etcd/encryption.key",
     ..command(
         "encryption keygen",
@@ -47,7 +48,9 @@ fn keygen(parsed: &Parsed) -> Result<(), Failure> {
     let id = create_key_file(path).map_err(|error| {
         let why = match error.kind() {
             io::ErrorKind::AlreadyExists => {
-                "the file exists, and may be the key of encrypted data; choose another path".into()
+                "the file exists, and may contain a key that is still needed to decrypt data; \
+                 choose another path"
+                    .into()
             }
             _ => io_error(&error),
         };
@@ -62,9 +65,10 @@ pub(super) static STATUS: Command = Command {
     required: &[DATA_DIR.spec],
     arguments: Arguments::None,
     run: Some(|_, parsed, _| status(parsed)),
-    description: "Prints the ID of the master key that encrypts a data directory, or says that it is\n\
-                  plaintext. It reads the headers, not the data, and the member may be running. With\n\
-                  --encryption-key it exits with 1 unless that key encrypts all data.",
+    description: "Prints the ID of the master key that encrypts a data directory, or reports that \
+         the\n\
+         data is plaintext. Only file headers are read, so the member may be running. With\n\
+         --encryption-key, the command exits with 1 unless that key encrypts all data.",
     example: "encryption status --data-dir /var/lib/etcd",
     ..command("encryption status", "[flags]", "Prints which master key encrypts a data directory")
 };

@@ -26,7 +26,7 @@ flags! { FLAGS + [KEY];
     FROM_WAL_DIR: Vec<String> = "from-wal-dir",
         "WAL directory for each --from directory, if the WAL is outside the data directory";
     NAME: String = "name",
-        "member that the new directory is for, by name or id, if the cluster has several";
+        "name or ID of the member that will use the new directory, in a multi-member cluster";
     WAL_DIR: String = "wal-dir", "new WAL directory (DATA-DIR/member/wal if not given)";
 }
 
@@ -99,9 +99,9 @@ fn print_conditions(imported: &Imported, read: &BTreeSet<MemberId>) {
         2 * voters.clone().filter(|it| read.contains(&it.id)).count() > voters.count();
     if imported.needs_same_log {
         eprintln!(
-            "import the same directories for every member: the data contains keys of API version \
-             2, a write freeze or an unfinished membership change, so members that were \
-             imported from different Raft logs would refuse each other"
+            "import the same directories for every member, or the members will refuse each other. \
+             All members need the same Raft log, because the data contains keys of API version 2, \
+             a write freeze or an unfinished membership change"
         );
     }
     if !is_majority && (imported.needs_same_log || !read.contains(&imported.identity.member)) {

@@ -14,9 +14,9 @@ use etcd_base::args::{Flag, Parsed};
 use etcd_storage::StorageError;
 
 const DROP_V2: Flag<bool> =
-    Flag::new("drop-v2", "omit keys of API version 2, as etcd 3.6 and later require");
+    Flag::new("drop-v2", "omit keys of API version 2 (required for etcd 3.6 and later)");
 const KEEP_V2: Flag<bool> =
-    Flag::new("keep-v2", "keep keys of API version 2, even if they were not imported");
+    Flag::new("keep-v2", "keep keys of API version 2, even if they did not come from the Go etcd");
 
 pub(in crate::utl) static COMMAND: Command = Command {
     flags: &[
@@ -32,12 +32,17 @@ pub(in crate::utl) static COMMAND: Command = Command {
     required: &[DATA_DIR.spec],
     arguments: Arguments::None,
     run: Some(|_, parsed, _| with_private_umask(run, parsed)),
-    description: "Converts the data directory of a stopped member for the Go etcd, 3.3 to 3.7. The Go etcd starts\n\
-                  with the same flags, and has the same history, leases, users, members and IDs. The new files are\n\
-                  plaintext. The previous store is kept in the directory set-aside. Revocation lists are converted\n\
-                  too.\n\n\
-                  Stop all members of a cluster, run this on each, and start them in any order.\n\
-                  After an interruption, run it again.",
+    description: "Converts the data directory of a stopped member for the Go etcd, 3.3 to 3.7. \
+         The Go etcd starts\n\
+         with the same flags, and has the same history, leases, users, members and IDs. The new \
+         files are\n\
+         plaintext. The previous store is kept in a directory named set-aside. Revocation lists \
+         are\n\
+         converted too.\n\
+         \n\
+         Stop all members of a cluster, run this command on each, and start the members in any \
+         order.\n\
+         After an interruption, run the command again.",
     example: "revert --data-dir /var/lib/etcd",
     ..command("revert", "[flags]", "Converts a data directory back to the format of the Go etcd")
 };

@@ -39,16 +39,17 @@ pub(super) static GROUP: Command = command("snapshot", "[command]", "Manages sna
 
 flags! { SAVE_FLAGS + [WAL_DIR, KEY, OLD_KEYS, ENCRYPT_TO];
     SOURCE_DIR: String = "data-dir",
-        "data directory of a stopped member, or its subdirectory member (required)";
+        "data directory of a stopped member, or DATA-DIR/member (required)";
     SKIP_WAL: bool = "skip-wal", "ignore a lost or damaged WAL; the newest writes may be missing";
 }
 
 pub(super) static SAVE: Command = Command {
     flags: SAVE_FLAGS,
     run: Some(|_, parsed, _| with_private_umask(save, parsed)),
-    description: "Saves a snapshot of a stopped member, with all entries of its log. The member's files\n\
-                  are only read; the command needs space for a copy of the files next to the snapshot. A\n\
-                  running member is saved with `etcdctl snapshot save`.",
+    description: "Saves a snapshot of a stopped member, including all its WAL entries. The \
+         member's files\n\
+         are only read; the command needs space for a copy of the files next to the snapshot. For\n\
+         a running member, use `etcdctl snapshot save`.",
     example: "snapshot save backup.db --data-dir /var/lib/etcd",
     ..command("snapshot save", "<filename> [flags]", "Stores a snapshot of a stopped member")
 };
@@ -114,12 +115,14 @@ pub(super) static RESTORE: Command = Command {
     flags: &restore_flags("10737418240"),
     run: Some(|_, parsed, _| with_private_umask(restore, parsed)),
     description: "Creates the data directory of a member of a new cluster from a snapshot. For a cluster\n\
-                  of several members, run it once for each with the same file and the same\n\
-                  --initial-cluster, and start them together.\n\n\
-                  The data directory of a stopped member may be given instead of the file, also as\n\
-                  DIR/member/snap/db.\n\n\
-                  Clients that remember revisions, as Kubernetes does, need --bump-revision 1000000000\n\
-                  --mark-compacted if anything was written after the snapshot.",
+         of several members, run this command for each member with the same file and the same\n\
+         --initial-cluster, and start the members together.\n\
+         \n\
+         Instead of a snapshot file, you may pass the data directory of a stopped member, as\n\
+         DIR or as DIR/member/snap/db.\n\
+         \n\
+         Clients that remember revisions, as Kubernetes does, need --bump-revision 1000000000\n\
+         --mark-compacted if anything was written after the snapshot.",
     example: "snapshot restore backup.db --data-dir /var/lib/etcd",
     ..command("snapshot restore", "<filename> [flags]", "Restores a snapshot to a data directory")
 };
@@ -155,9 +158,10 @@ pub(super) static STATUS: Command = Command {
     run: Some(|_, parsed, _| {
         with_private_umask(|parsed| snapshot_status(parsed, level(parsed)), parsed)
     }),
-    description: "Checks a snapshot, or a copy of member/snap/db, and prints its hash, revision, total keys\n\
-                  and total size. With --emulated-version=3.7 total keys are the live keys instead of all\n\
-                  records, and the storage version is also printed.",
+    description: "Checks a snapshot, or a copy of member/snap/db, and prints its hash, revision, \
+         total keys\n\
+         and total size. With --emulated-version=3.7, the key count includes only live keys\n\
+         instead of all records, and the storage version is also printed.",
     example: "snapshot status backup.db -w table",
     ..command("snapshot status", "<filename> [flags]", "Prints the status of a snapshot file")
 };
@@ -208,7 +212,7 @@ pub fn snapshot_status(parsed: &Parsed, level: Level) -> Result<(), Failure> {
 }
 
 flags! { HASHKV_FLAGS + [IDENTITY];
-    REVISION: i64 = "rev", "maximum revision to hash; 0 is the newest";
+    REVISION: i64 = "rev", "maximum revision to hash; 0 means the current revision";
 }
 
 pub(super) static HASHKV: Command = Command {

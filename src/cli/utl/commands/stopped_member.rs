@@ -34,15 +34,17 @@ pub(super) static BACKUP: Command = Command {
     required: &[BACKUP_DIR.spec, DATA_DIR.spec],
     run: Some(|_, parsed, _| with_private_umask(backup, parsed)),
     description: "Copies the data directory of a stopped member. The copy keeps the member's ID:\n\
-                  start it with --force-new-cluster if its cluster is lost, and never while that cluster runs.\n\
-                  For a running member, use `etcdctl snapshot save`.",
+         never start the copy while the original cluster is running. If that cluster is lost,\n\
+         start the copy with --force-new-cluster.\n\
+         For a running member, use `etcdctl snapshot save`.",
     example: "backup --data-dir /var/lib/etcd --backup-dir /backup/etcd",
     ..command("backup", "[flags]", "Creates an offline backup of a data directory")
 };
 
 fn backup(parsed: &Parsed) -> Result<(), Failure> {
     if !parsed.values.get(&WITH_V3) {
-        let text = "--with-v3=false would leave out the database, and all keys are in it";
+        let text = "--with-v3=false would leave out the database, so the backup would contain no \
+             keys; omit the flag";
         return Err(Failure::bad_args(text));
     }
     let (data_dir, wal_dir) = directory(parsed);
@@ -143,8 +145,9 @@ pub(super) static MIGRATE: Command = Command {
     flags: MIGRATE_FLAGS,
     required: &[DATA_DIR.spec, TARGET_VERSION.spec],
     run: Some(|_, parsed, _| with_private_umask(migrate, parsed)),
-    description: "The Go etcd changes its layout between versions. Data directories of etcd in Rust are\n\
-                  the same for all versions, so this command only reports that nothing has to be done.",
+    description: "The Go etcd changes its data format between versions. etcd in Rust uses the \
+         same\n\
+         format for all versions, so this command only reports that nothing has to be done.",
     example: "migrate --data-dir /var/lib/etcd --target-version 3.6",
     ..command("migrate", "[flags]", "Migrates a data directory to another version")
 };

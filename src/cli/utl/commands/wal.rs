@@ -50,9 +50,9 @@ pub(super) static VERIFY: Command = Command {
     flags: &[DATA_DIR.spec, WAL_DIR.spec, KEY.spec, OLD_KEYS.spec],
     required: &[DATA_DIR.spec],
     run: Some(|_, parsed, _| verify(parsed)),
-    description: "Checks the write-ahead log as a starting member does, and decodes every entry. An\n\
-                  incomplete last write after a crash is not an error. The exit code is 1 if the log is\n\
-                  damaged.",
+    description: "Runs etcd's startup checks on the write-ahead log, and decodes every entry. An\n\
+         incomplete last write after a crash is not an error. The exit code is 1 if the log is\n\
+         damaged.",
     example: "wal verify --data-dir /var/lib/etcd",
     ..command("wal verify", "[flags]", "Checks the write-ahead log for damage")
 };
@@ -108,8 +108,9 @@ fn verify(parsed: &Parsed) -> Result<(), Failure> {
         let torn = wal.torn.as_ref().map(|Torn { segment, offset, bytes }| {
             let file = segment.display();
             format!(
-                "torn tail of {bytes} bytes at byte {offset} of {file}: the write was never \
-                 acknowledged, and etcd erases it at the next startup\n"
+                "torn tail of {bytes} bytes at byte {offset} of {file}: this incomplete last \
+                 write was never acknowledged, and etcd erases it at the next startup\n\
+                 "
             )
         });
         let entries = match end - start {
@@ -168,8 +169,8 @@ fn for_each_entry(
 fn undecodable(index: u64) -> impl Fn(io::Error) -> Failure {
     move |cause| {
         error(format!(
-            "the entry at index {index} matches its checksum but cannot be decoded ({cause}): \
-             use the etcdutl of the release that wrote it"
+            "the entry at index {index} matches its checksum but cannot be decoded ({cause}): use \
+             the etcdutl of the release that wrote this WAL"
         ))
     }
 }

@@ -250,16 +250,16 @@ fn comparable(ours: &AppliedHash, response: &AppliedHashAnswer) -> Result<u64, S
         let wanted = ours.applied;
         let has = response.index;
         return Err(format!(
-            "the hashes cannot be compared: the peer is at Raft entry {has} and does not know its \
-             hash at entry {wanted}"
+            "the hashes cannot be compared: the peer is at Raft entry {has} and has no hash \
+             recorded for entry {wanted}"
         ));
     }
     if response.since != ours.since {
         let theirs = response.since;
         let ours = ours.since;
         return Err(format!(
-            "the hashes cannot be compared: the peer's hash begins after entry {theirs}, but this \
-             member's hash begins after entry {ours}"
+            "the hashes cannot be compared: the peer's hash covers the Raft entries after \
+             {theirs}, but this member's hash covers the entries after {ours}"
         ));
     }
     Ok(response.hash)

@@ -51,8 +51,8 @@ impl Standing {
     fn advice(self) -> &'static str {
         match self {
             Self::Diverged => {
-                "a quorum holds different data: remove this member from the cluster, delete its \
-                 data directory, and add it again"
+                "a quorum holds different data than this member: remove this member from the \
+                 cluster, delete its data directory, and add it again"
             }
             _ => {
                 "no quorum agrees on the data: start more members, or compare them with `etcdctl \

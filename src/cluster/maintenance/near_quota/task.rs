@@ -127,7 +127,13 @@ impl Task {
         self.measured = None;
         if let Err(error) = propose_compaction(&self.node.proposer(), revision).await {
             self.failures.log(|hidden| {
-                tracing::warn!(revision, error, hidden, "failed to compact near the space quota");
+                tracing::warn!(
+                    revision,
+                    error,
+                    hidden,
+                    "the space quota is nearly used up, and the automatic compaction to free \
+                     space failed"
+                );
             });
             return;
         }
@@ -142,9 +148,9 @@ impl Task {
             tracing::warn!(
                 revision,
                 "sent-revision" = sent,
-                "to stay within the space quota, etcd compacted revisions that a watcher of all \
-                 keys had not received yet; if the watcher is the archive agent, the backup may \
-                 have a gap"
+                "to stay within the space quota, etcd compacted revisions before sending them to \
+                 a client that watches all keys; if that client is the archive agent, the \
+                 continuous backup may have a gap"
             );
         }
     }

@@ -103,7 +103,7 @@ async fn target(url: Url) -> Option<Target> {
         Err(_) => {
             tracing::warn!(
                 target = url.authority,
-                "skipped an SRV target whose name has no address"
+                "skipped an SRV target whose host name could not be resolved"
             );
             None
         }

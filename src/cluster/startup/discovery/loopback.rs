@@ -38,8 +38,9 @@ pub(super) async fn check_reachable(
     if local {
         tracing::warn!(
             "advertise-peer-urls" = own_text(),
-            "only members on this machine will reach this member; for members on other machines, \
-             set --initial-advertise-peer-urls to an address of this machine"
+            "only members on this machine will reach this member, because it advertises a \
+             local-only address such as localhost; for members on other machines, set \
+             --initial-advertise-peer-urls to a network address of this machine"
         );
     }
     Ok(())

@@ -46,14 +46,15 @@ pub enum DiscoveryError {
     )]
     DuplicateUrl { value: String, removal: String },
     #[error(
-        "discovery: {own} is reachable only from this machine, and {other} is on another machine; \
-         set --initial-advertise-peer-urls to an address that the other members reach"
+        "discovery: {own} is reachable only from this machine, but {other} is on another machine; \
+         set --initial-advertise-peer-urls to an address that the other members can reach"
     )]
     Unreachable { own: String, other: String },
     /// Another member advertises a loopback URL, but is not on this machine.
     #[error(
-        "discovery: {other} is registered with an address that only its own machine reaches; remove it ({removal}), and \
-         start it with another --initial-advertise-peer-urls"
+        "discovery: {other} is registered with an address that other machines cannot reach; \
+         remove the registration ({removal}), and restart that member with a reachable address in \
+         --initial-advertise-peer-urls"
     )]
     OtherUnreachable { other: String, removal: String },
     /// This member's registration was deleted while it waited for the others.
@@ -74,9 +75,9 @@ pub enum DiscoveryError {
     NotInRecords(String),
     /// The SRV records list this member only with the other URL scheme.
     #[error(
-        "the SRV records have this member as {0}, which differs from \
-         --initial-advertise-peer-urls: records of _etcd-server-ssl are for https, those of \
-         _etcd-server for http"
+        "the SRV records list this member as {0}, which differs from \
+         --initial-advertise-peer-urls: use _etcd-server-ssl records for https URLs, and \
+         _etcd-server records for http URLs"
     )]
     OtherScheme(String),
     #[error("{0}")]

@@ -55,7 +55,7 @@ async fn a_member_of_another_ca_rejoins_by_its_flags_after_a_forced_start() {
     cluster.pause(0);
     cluster.launch(1);
     eventually("the second call", || {
-        cluster.members[1].has_logged("asking the unreachable members again").then_some(())
+        cluster.members[1].has_logged("did not respond; asking them again").then_some(())
     });
     cluster.resume(0);
     cluster.wait_ready(1).await;
