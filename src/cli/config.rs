@@ -81,7 +81,10 @@ fn show(current: &Launch) -> Result<Exit, Exit> {
         let unit = service.iter().flatten().filter_map(Installation::unit);
         loaded.notes.extend(unit.map(|unit| {
             let unit = unit.service.unit.display();
-            format!("the settings of {unit} are not shown, because {setting} is given")
+            format!(
+                "the settings of {unit} are not shown, because {setting} is given on this command \
+             line or in the environment"
+            )
         }));
         return Ok(table(&loaded));
     }
@@ -135,9 +138,8 @@ fn check(path: &str, current: &Launch) -> Exit {
             errors.extend(launch.risky_overrides(path));
             warnings.extend(launch.warnings);
         }
-        Err(reason) => {
-            warnings.push(format!("the variables of the service are not checked: {reason}"))
-        }
+        Err(reason) => warnings
+            .push(format!("the environment variables of etcd.service are not checked: {reason}")),
         _ => {}
     }
     let stderr: String = errors
@@ -146,7 +148,11 @@ fn check(path: &str, current: &Launch) -> Exit {
         .chain(warnings.iter().map(|line| format!("warning: {line}\n")))
         .collect();
     match errors.len() {
-        0 => end(0, format!("{path}: a server would start with this file\n"), stderr),
+        0 => end(
+            0,
+            format!("{path}: the settings are valid; a server would start with this file\n"),
+            stderr,
+        ),
         1 => end(1, format!("{path}: 1 fault\n"), stderr),
         many => end(1, format!("{path}: {many} faults\n"), stderr),
     }

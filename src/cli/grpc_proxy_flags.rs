@@ -18,7 +18,8 @@ flags! { pub FLAGS + [HELP];
         "directory for certificates of --auto-tls", default("default.proxy");
     DEBUG: bool = "debug", "log at debug level";
     DIAL_KEEPALIVE_TIME: Duration = "dial-keepalive-time",
-        "idle time after which a member is pinged (30s while calls are in progress, if not given)";
+        "idle time after which the proxy pings a member; default: 30s, and only while calls are \
+         in progress";
     DIAL_KEEPALIVE_TIMEOUT: Duration = "dial-keepalive-timeout",
         "time a member has to acknowledge a ping", default("20s");
     DISCOVERY_SRV: String = "discovery-srv", "domain whose SRV records list the endpoints";
@@ -27,13 +28,16 @@ flags! { pub FLAGS + [HELP];
     ENDPOINTS: Vec<String> = "endpoints",
         "client addresses of the members", default("127.0.0.1:2379");
     ENDPOINTS_AUTO_SYNC_INTERVAL: Duration = "endpoints-auto-sync-interval",
-        "interval at which the endpoints are replaced by the member list; 0 disables this";
+        "interval at which the proxy refreshes its endpoints from the cluster's member list; 0 \
+         disables this";
     ENABLE_GRPC_LOGGING: bool = "experimental-enable-grpc-logging",
         "log each call, its request and its outcome";
     LEASING_PREFIX: String = "experimental-leasing-prefix",
-        "key prefix for leasing metadata, which lets this proxy serve reads from its cache";
+        "enable the leasing cache, which serves reads from the proxy, and store its metadata \
+         under this key prefix";
     SERIALIZABLE_ORDERING: bool = "experimental-serializable-ordering",
-        "never serve a serializable read with an older revision than before";
+        "ensure that a serializable read never returns an older revision than an earlier read \
+         did";
     GRPC_KEEPALIVE_INTERVAL: Duration = "grpc-keepalive-interval",
         "idle time after which a client is pinged", default("2h0m0s");
     GRPC_KEEPALIVE_MIN_TIME: Duration = "grpc-keepalive-min-time",
@@ -70,7 +74,8 @@ flags! { pub FLAGS + [HELP];
     TLS_MIN_VERSION: String = "tls-min-version",
         "lowest TLS version: TLS1.2 or TLS1.3", default("TLS1.2");
     TRUSTED_CA_FILE: String = "trusted-ca-file",
-        "CA bundle that verifies client certificates, and makes them mandatory";
+        "CA bundle that verifies client certificates; if set, every client must present a \
+         certificate";
 }
 
 pub fn help() -> String {

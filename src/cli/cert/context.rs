@@ -137,8 +137,8 @@ pub(crate) fn etcdctl(endpoints: &str, root: &Path, files: &Files) -> String {
 pub(crate) fn root_key_advice(layout: &Layout) -> Option<String> {
     let key = layout.root_key();
     let text = format!(
-        "move {} to a safe location off this machine; you need the key only for a recovery or \
-         a CA rotation (put it back for the rotation): {}",
+        "move {} to a safe location off this machine; this root key is needed only to recover or \
+         rotate the CAs. Put the key back before you start a rotation with: {}",
         key.display(),
         CertTask::RotateCas(RotationStep::Start).command(layout.dir())
     );
@@ -229,7 +229,7 @@ pub(crate) fn readable_layout(args: &Args) -> Result<Layout, CommandError> {
     {
         let dir = layout.dir().display();
         return Err(CommandError::Failed(format!(
-            "this user may not read {dir}; run the command as root"
+            "the current user has no permission to read {dir}; run the command as root"
         )));
     }
     Ok(layout)

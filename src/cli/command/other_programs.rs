@@ -28,5 +28,5 @@ pub fn hint(typed_at: &str, word: &str) -> Option<String> {
         return None;
     }
     let lines: Vec<String> = owners.iter().map(|program| format!("`{program} {word}`")).collect();
-    Some(format!("hint: that is a command of another program; run {}", lines.join(" or ")))
+    Some(format!("hint: this command belongs to another program; run {}", lines.join(" or ")))
 }

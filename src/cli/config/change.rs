@@ -23,9 +23,9 @@ flags! { FLAGS + [DRY_RUN, OUTPUT];
 }
 
 const DESCRIPTION: &str = "\
-Edits the file that the member takes the setting from: its YAML file, its environment file or its
-unit. NAME is the name of the server's flag. If the new settings are not valid, the files stay as
-they are. The change takes effect when the member restarts.";
+Edits the file that the member takes the setting from: the YAML file, the environment file or
+the systemd unit. NAME is the name of the server's flag. If the new settings are not valid, the
+files stay as they are. The change takes effect when the member restarts.";
 
 pub(crate) static SET: Command = Command {
     description: DESCRIPTION,
@@ -187,8 +187,8 @@ fn verify(
         };
         if !holds {
             return Err(CommandError::Failed(format!(
-                "nothing was changed, because {} would still be {:?} ({}); change the setting \
-                 there by hand",
+                "nothing was changed, because {} would still be {:?} ({}); edit that source of \
+                 the setting by hand",
                 found.name, found.value, found.origin
             )));
         }
@@ -208,8 +208,8 @@ fn check_keeps_data(store: &Path, after: &Installation) -> Result<(), CommandErr
         return Ok(());
     }
     Err(CommandError::Failed(format!(
-        "nothing was changed, because the member's data is in {}, and {} holds no data; stop the \
-         member and move its data first",
+        "nothing was changed, because the member's data is in {}, and the new data directory {} \
+         holds no data; stop the member and move its data first",
         store.display(),
         new.display()
     )))

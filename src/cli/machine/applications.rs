@@ -36,10 +36,11 @@ pub(crate) const APPLICATIONS_DIR: Flag<String> = Flag::new(
 
 flags! { pub(crate) FLAGS + [APPLICATIONS_DIR];
     OWNER: String = "owner",
-        "For an application: the user who will own --pki-dir. A timer renews the certificate.",
+        "User that runs the client application and will own --pki-dir. A timer renews the \
+         certificate.",
         placeholder("USER");
     ON_RENEW: String = "on-renew",
-        "For an application: a shell command that root runs after each renewal.", placeholder("COMMAND");
+        "Shell command to run as root after each renewal of an application's client certificate.", placeholder("COMMAND");
 }
 
 const TIMER: &str = "etcd-applications.timer";
@@ -157,7 +158,8 @@ impl Registration {
         drop(lock);
         if registry != Path::new(DEFAULT_DIR) {
             return Ok(Some(format!(
-                "run every hour: etcd cert renew --applications --applications-dir {}",
+                "to keep the certificate renewed, run every hour: etcd cert renew --applications \
+                 --applications-dir {}",
                 shell_path(registry)
             )));
         }
@@ -188,8 +190,9 @@ impl Registration {
             .args(issuers.iter().map(|url| format!("--issuer={url}")));
         run(command.stdout(Stdio::null())).map_err(|why| {
             format!(
-                "the certificate renewal in {} has failed ({why}); if the application no longer \
-                 exists, delete this file",
+                "the certificate renewal in {} has failed ({why}); if the application that used \
+                 the certificate no longer exists, delete this registration file to stop the \
+                 renewals",
                 self.application.pki_dir.display()
             )
         })

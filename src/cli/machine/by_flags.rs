@@ -30,16 +30,17 @@ pub(super) fn member(given: Installation, context: &Context) -> Result<Installat
         }
         if is_same_store || !(has_data || is_set("data-dir")) {
             return Err(CommandError::Usage(format!(
-                "you passed server flags, so the settings of etcd.service are ignored, but the \
-                 flags select the service's data directory {data_dir}. To act on etcd.service, \
-                 leave the flags out; for another member, pass that member's --data-dir"
+                "the server flags that you passed select the data directory of etcd.service \
+                 ({data_dir}), but the service's settings are ignored when you pass flags. To \
+                 act on etcd.service, leave the flags out; for another member, pass that \
+                 member's --data-dir"
             )));
         }
     }
     if has_data && given.launch.file().is_none() && !is_set("initial-advertise-peer-urls") {
         return Err(CommandError::Usage(format!(
-            "{data_dir} holds a member's data, and these flags would give that member the \
-             default peer URL; pass all flags of that member, including \
+            "{data_dir} holds a member's data, but your flags omit the member's peer URL, so the \
+             default peer URL would be used; pass all flags that the member runs with, including \
              --initial-advertise-peer-urls"
         )));
     }

@@ -98,10 +98,10 @@ impl<'a> Enrolment<'a> {
                 if token.prepared.is_some() =>
             {
                 return Err(CommandError::Failed(format!(
-                    "the first machine listed in `etcd prepare` has not admitted this machine in \
-                     time ({reason}). For a new cluster, repeat the command on all machines \
-                     together, with the issuer's port open. If the cluster has existed before, \
-                     {}",
+                    "the first machine listed in `etcd prepare` has not issued this machine's \
+                     certificates in time ({reason}). For a new cluster, repeat the command on \
+                     all machines together, with the issuer's port open. If the cluster has \
+                     existed before, {}",
                     how_to_rejoin(&token.name, layout)
                 )));
             }
@@ -292,11 +292,14 @@ pub(crate) fn other_root(layout: &Layout, harm: Option<&str>) -> CommandError {
     let root = layout.root();
     let root = root.display();
     CommandError::Failed(match harm {
-        Some(harm) => format!("the token is from another CA than {root}, and {harm}"),
+        Some(harm) => {
+            format!("the token is from another CA than this machine's CA ({root}), and {harm}")
+        }
         None => format!(
-            "{root} is from another CA, or from before the CAs were replaced. If etcd.service \
-             has run here before, it created its own CA and data. --force replaces the CA, and \
-             moves another cluster's data aside. To keep both, choose another --pki-dir"
+            "{root} does not match the token: the file is from another CA, or predates a CA \
+             rotation. If etcd.service has run here before, it created its own CA and data. \
+             --force replaces the CA, and moves another cluster's data aside. To keep the \
+             existing CA as well, choose another --pki-dir"
         ),
     })
 }

@@ -272,7 +272,7 @@ fn complete_client(
     report.enrolled(&login.name, Role::Client);
     if context::home_layout(args, context).is_some() {
         report.next(&[
-            "try the connection; etcdctl finds and renews the certificate:\netcdctl get foo"
+            "test the connection (etcdctl finds and renews the certificate automatically):\netcdctl get foo"
                 .to_owned(),
         ]);
     } else {
@@ -288,8 +288,8 @@ pub(super) fn member_of_others(layout: &Layout) -> Option<String> {
     let is_needed = file.members.len() > 1 && layout.pair(Purpose::Peer, "").key.exists();
     is_needed.then(|| {
         format!(
-            "the member {} and its backups need the current CA. Choose another --pki-dir for the \
-             client's certificate.",
+            "the member {} and its backups need the CA that is installed now. Choose another \
+             --pki-dir for the client's certificate.",
             file.name
         )
     })

@@ -277,7 +277,8 @@ impl Machine {
         let merged = settings.merge(&existing, &changed, &self.layout, tls, command);
         if let Err(error) = etcd_config::yaml::parse(&merged) {
             return Err(CommandError::Failed(format!(
-                "{} cannot be edited (line {}); write it with one key at the start of each line",
+                "{} cannot be edited (line {}); reformat the file as block-style YAML, with one \
+                 `key: value` per line",
                 self.file.display(),
                 error.line
             )));
@@ -300,7 +301,9 @@ impl Machine {
             let flags =
                 changes.iter().map(|(key, it)| format!("--{key}={}", it.unwrap_or_default()));
             let flags = flags.collect::<Vec<_>>().join(" ");
-            CommandError::Failed(format!("the member needs {flags}, but {error}, and try again"))
+            CommandError::Failed(format!(
+                "the member needs {flags}, but {error}. Then repeat the command"
+            ))
         })?;
         Ok(edits.into_iter().map(|edit| (edit.path, edit.text)).collect())
     }

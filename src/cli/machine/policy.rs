@@ -63,8 +63,9 @@ impl Adoption {
         let name = item.name();
         match item {
             Item::AuditRules => self.warnings.push(format!(
-                "the cluster's audit log has filter rules, so this member records more than the \
-                 others; copy the rules file here, and set {name}"
+                "the other members filter their audit logs with a rules file that this member \
+                 lacks, so this member records more than the others; copy the rules file to this \
+                 machine, and set {name}"
             )),
             Item::AuditOutput => self.take_audit_output(value, machine),
             Item::Retention if value.parse::<i64>().is_ok() => {
@@ -107,7 +108,7 @@ impl Adoption {
         let Some(file) = files.environment_files.pop() else { return Ok(()) };
         if policy.is_encrypted().is_some() && policy.get(Item::BackupRecipients).is_none() {
             self.warnings.push(format!(
-                "the settings of the cluster's backups are not known; if the other members have \
+                "the cluster did not report its backup settings; if the other members have \
                  backup settings, copy them into {}",
                 file.display()
             ));
@@ -133,8 +134,8 @@ impl Adoption {
             && present.get(Item::BackupPlaintext) == Some("false")
         {
             self.warnings.push(format!(
-                "with a master key, this machine's daily backups fail until you set \
-                 BACKUP_ENCRYPT_TO or BACKUP_PLAINTEXT=true in {}",
+                "because the data is encrypted at rest, this machine's daily backups fail until \
+                 you set BACKUP_ENCRYPT_TO or BACKUP_PLAINTEXT=true in {}",
                 self.backup_file.display()
             ));
         }

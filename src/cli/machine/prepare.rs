@@ -26,19 +26,19 @@ flags! { FLAGS + [DRY_RUN, WRITE_OUT, OUTPUT];
     OUT: String = "out", "The directory for the root key and the tokens.", placeholder("DIR");
     TTL: String = "ttl", "How long the tokens are valid.", placeholder("24h");
     ISSUER_PORT: String = "issuer-port",
-        "Port of the certificate issuers, if you start them with a non-default --listen.",
+        "Port on which `etcd cert serve` will listen on the members, if not the default.",
         placeholder("2382");
 }
 
 pub(crate) static COMMAND: Command = Command {
     description: "\
-Runs on any computer, without root and without a network. It writes the root key, which no server
-needs, the root certificate, and NAME.token for each member. Every machine then runs
+Runs on any computer, without root and without a network. It writes the root key, which no
+server needs, the root certificate, and NAME.token for each member. Every machine then runs
 `etcd join --token-file NAME.token --now`, in any order or all at once.
 
 The first member's token holds the keys of the issuing CAs, so keep it out of cloud-init user
-data. Every other token works once, from its member's address, until it expires. Repeating the
-command changes nothing.",
+data. Each remaining token works once, from its member's address, until it expires. Repeating
+the command changes nothing.",
     example: "prepare db1=10.0.0.5 db2=10.0.0.6 db3=10.0.0.7 --out cluster",
     flags: FLAGS,
     inherited: &[],
@@ -135,7 +135,8 @@ impl Manifest {
             let member = parse_member(word)?;
             if members.iter().any(|(name, address)| *name == member.0 || *address == member.1) {
                 return Err(CommandError::Usage(format!(
-                    "{word:?}: each member needs a name and an address of its own"
+                    "{word:?}: duplicate name or address; each member needs a name and an \
+                     address of its own"
                 )));
             }
             members.push(member);
@@ -169,8 +170,9 @@ impl Manifest {
         }
         let members = earlier.members.iter().map(|(name, address)| format!("{name}={address}"));
         Err(CommandError::Failed(format!(
-            "{} was prepared for {} with the issuer port {}. For another cluster, choose a new \
-             directory with --out. To add a machine to the existing cluster, run `{}` on a member",
+            "{} was prepared for {} (issuer port {}), which differs from this command's \
+             arguments. For another cluster, choose a new directory with --out. To add a machine \
+             to the existing cluster, run `{}` on a member",
             dir.display(),
             members.collect::<Vec<_>>().join(" "),
             earlier.issuer_port,
@@ -210,13 +212,13 @@ impl Manifest {
         ];
         for (index, (name, address)) in self.members.iter().enumerate() {
             let remark = if index == 0 {
-                "; contains CA keys: never put it in cloud-init user data"
+                "; contains CA keys: never put this token in cloud-init user data"
             } else {
                 ""
             };
             steps.push(step(token_file(dir, name), &format!("for {address}{remark}")));
         }
-        steps.push(step(dir.join(MANIFEST), "the members, and when their tokens expire"));
+        steps.push(step(dir.join(MANIFEST), "list of the members, with the tokens' expiry time"));
         steps
     }
 
@@ -237,12 +239,14 @@ impl Manifest {
         let expiry = timestamp(self.expires.cast_signed());
         if has_expired {
             report.warn(format!(
-                "the tokens expired at {expiry}; if the cluster was never set up, prepare it again \
-                 in a new directory"
+                "the tokens expired at {expiry}; if the cluster was never set up, run `etcd \
+                 prepare` again with a new --out directory"
             ));
         } else {
             let join = CertTask::Join { token: "--token-file NAME.token" }.without_dir();
-            report.next(&[format!("before {expiry}, run on all machines together:\n{join} --now")]);
+            report.next(&[format!(
+                "before the tokens expire at {expiry}, run on all machines together:\n{join} --now"
+            )]);
         }
         report
     }

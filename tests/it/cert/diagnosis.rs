@@ -98,7 +98,7 @@ fn what_is_wrong_with_a_connection_is_named_with_its_fix() {
     assert!(fix.contains("https://"), "{fix}");
     let (detail, _) = failed(&verify(&[&server.url(), "--server-name", "other.example"]), "name");
     assert!(
-        detail.contains("requested: other.example") && detail.contains("localhost"),
+        detail.contains("requested name other.example") && detail.contains("localhost"),
         "{detail}"
     );
     let stranger = CertDir::ready();
@@ -208,7 +208,7 @@ fn verify_explains_why_a_client_certificate_is_refused() {
     for (result, printed) in [
         (why(&certs, "clients/app"), "was revoked"),
         (why(&certs, "clients/admin"), "does not allow the certificate's name"),
-        (why(&certs, "server"), "not for clients"),
+        (why(&certs, "server"), "cannot be used as a client certificate"),
         (why(&certs, "peer"), "the server accepts only certificates from"),
         (why(&stranger, "clients/admin"), &certs.name_of("client-ca.crt")),
     ] {

@@ -101,7 +101,7 @@ fn an_issuer_leaves_without_its_keys_and_keeps_its_data() {
     first.wait_for_voters(3);
     std::fs::remove_file(first.certs.path("ca/root.key")).unwrap();
     first.issuer.take().unwrap().kill();
-    assert_refused(&first.with_quorum("cert leave m1"), "must first send its certificate records");
+    assert_refused(&first.with_quorum("cert leave m1"), "must first tell an issuer on another");
     first.start_issuer();
 
     assert_refused(&first.with_quorum("cert leave m1"), "app.crt is not revoked");
@@ -136,7 +136,7 @@ fn a_lost_issuer_is_removed_and_revoked_and_needs_new_cas() {
     successor.enter("cert join", &second.token("m3", &[])).good();
     successor.start();
     successor.wait_for_voters(3);
-    assert_refused(&first.with_quorum("cert leave m3"), "a newer member with the same name runs");
+    assert_refused(&first.with_quorum("cert leave m3"), "or to the newer member that runs");
     successor.ensure_put("k", "4");
     first.with_quorum("cert leave m3 --force");
     first.wait_for_voters(2);

@@ -182,7 +182,7 @@ impl World {
         let leave = format!("leave {}", lost.name);
         assert_refused(
             &self.machines[self.random.usize(..3)].with_quorum(&leave),
-            "a newer member with the same name runs",
+            "or to the newer member that runs",
         );
     }
 

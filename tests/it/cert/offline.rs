@@ -31,7 +31,7 @@ fn a_request_is_signed_elsewhere_and_its_key_stays() {
     let pair = ["verify", "--pair", "pki/peer.crt", "pki/peer.key", "--cacert", &ca];
     let result = node.run(&pair);
     assert_eq!(result.code, Some(0), "{}", result.stdout);
-    assert!(result.stdout.contains("as a member needs"), "{}", result.stdout);
+    assert!(result.stdout.contains("a peer certificate needs both"), "{}", result.stdout);
     // Signing twice for one key gives two serial numbers, and revoking the name revokes both.
     let again = signer.run(&["sign", "peer", &csr, "--force", "--output=json"]).good().json();
     assert_ne!(again["serial"], signed["serial"]);

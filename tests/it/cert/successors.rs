@@ -46,9 +46,8 @@ fn a_successor_retires_the_first_machine_and_is_not_removed_instead() {
     for machine in [&second, &successor] {
         eventually("the successor to be spared", || {
             let preview = machine.etcd("leave m1 --dry-run");
-            (preview.code == Some(1)
-                && preview.stderr.contains("a newer member with the same name runs"))
-            .then_some(())
+            (preview.code == Some(1) && preview.stderr.contains("or to the newer member that runs"))
+                .then_some(())
         });
     }
     successor.ensure_put("k", "3");

@@ -21,9 +21,9 @@ flags! { FLAGS + [SAN, TTL, KEY_TYPE, FORCE];
         "Write into this directory. A client's files belong to the directory's owner.",
         placeholder("DIR");
     BUNDLE: String = "bundle",
-        "Also write certificate, issuer and key into one .pem file.", placeholder("pem");
+        "Also write the certificate, its CA certificate and its key into one .pem file.", placeholder("pem");
     ISSUER: Vec<String> = "issuer",
-        "URLs of the issuer (`etcd cert serve`) at which the other machine renews the certificate.",
+        "URLs of the issuer (`etcd cert serve`) from which the new certificate will be renewed.",
         placeholder("URL,…");
     NO_COMMON_NAME: bool = "no-common-name",
         "Omit the common name. Needed for `etcd grpc-proxy`, and for a client that logs in by\n    \
@@ -127,9 +127,8 @@ fn issuer(pki: &Pki, purpose: Purpose, args: &Args) -> Result<Option<IssuerAddre
     }
     if purpose == Purpose::Client {
         return Err(CommandError::Usage(format!(
-            "--issuer is for servers and members; to renew a client's certificate \
-             automatically, join with a \
-             token: {}",
+            "--issuer is for servers and members; to renew a client's certificate automatically, \
+             run `etcd join` on the client with a token from this command: {}",
             CertTask::CreateClientToken.command(pki.layout().dir())
         )));
     }
@@ -213,13 +212,16 @@ fn report_names(files: &Files, leaf: &Leaf, report: &mut Report) -> Result<(), C
     if info.common_name.is_empty() != leaf.common_name.is_empty() {
         let path = files.certificate.display();
         let name = &info.common_name;
-        report.warn(format!("{path} was kept with the common name {name:?}; --force reissues it"));
+        report.warn(format!(
+            "{path} already exists and was kept with the common name {name:?}; --force reissues the \
+         certificate"));
     }
     let missing: Vec<&str> =
         leaf.hosts.iter().filter(|host| !info.is_for(host)).map(String::as_str).collect();
     if !missing.is_empty() {
         report.warn(format!(
-            "{} was kept and is not valid for {}; --force reissues it",
+            "the existing certificate {} was kept, but is not valid for {}; --force reissues the \
+             certificate",
             files.certificate.display(),
             missing.join(", ")
         ));

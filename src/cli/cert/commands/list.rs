@@ -15,10 +15,10 @@ use etcd_pki::certs::{
 
 pub(crate) static COMMAND: Command = Command {
     description: "\
-Lists every certificate that members accept, or only the certificates that `etcd cert revoke NAME`
-would revoke. Run it on a machine that has the CA keys; it first fetches the records of the other
-issuers. A certificate that was renewed stays valid until it expires. The exit code is 1 if the
-list may be incomplete.",
+Lists every certificate that members accept, or only the certificates that `etcd cert revoke
+NAME` would revoke. Run it on a machine that has the CA keys; the command first asks the other
+certificate issuers (`etcd cert serve`) which certificates they have signed. A certificate that
+was renewed stays valid until it expires. The exit code is 1 if the list may be incomplete.",
     example: "cert list
 cert list db2 --output json",
     run: Some(|_, parsed, env| perform(run, parsed, env)),

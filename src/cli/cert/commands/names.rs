@@ -48,8 +48,8 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let mut report = Report::default();
     for (url, error) in issuers.unreached {
         report.warn(format!(
-            "the issuer at {url} is unreachable ({error}); that issuer's list of shared host \
-             names is synchronized when the issuer is reachable again"
+            "the issuer at {url} is unreachable ({error}); host names added or removed with \
+             `etcd cert names` will be synchronized with that issuer when it is reachable again"
         ));
     }
     let all = open()?.server_names()?.wanted().hosts;

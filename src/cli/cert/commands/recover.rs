@@ -25,7 +25,7 @@ use etcd_storage::history_file::HistoryFile;
 
 pub(crate) const TRUST: Flag<Vec<String>> = Flag::new(
     "trust",
-    "Files with further issuing CAs of this root, or with their revocation lists: the saved\n    \
+    "Keep trusting the old issuing CAs and revocation lists in these files. Pass the saved\n    \
      client-ca.crt and client.crl, or a client's certificate.",
 )
 .placeholder("FILE,…");
@@ -88,7 +88,8 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         if let Some((url, _)) = poll.reached().first() {
             return Err(CommandError::Failed(format!(
                 "the issuer at {url} is running, so nothing needs recovering; to give this \
-                 machine the CA keys too, run {} there, and `{}` here",
+                 machine the CA keys too, run {} on the issuer's machine, and then `{}` on this \
+                 machine",
                 CertTask::ADD_ISSUER.elsewhere(layout.dir()),
                 CertTask::Join { token: "TOKEN" }.command(layout.dir())
             )));
@@ -193,15 +194,16 @@ fn warn_of_gaps(layout: &Layout, lists: &[RevocationList], report: &mut Report) 
     let cas = certificates_in(&layout.ca(Side::Client));
     if cas.len() < 2 {
         report.warn(
-            "no former client CA of this root is trusted, so clients need new certificates; to \
-             keep the existing client certificates valid, repeat the command with --force and \
+            "no client CA from before the recovery is trusted, so clients need new certificates; \
+             to keep the existing client certificates valid, repeat the command with --force and \
              --trust client-ca.crt or a client's certificate",
         );
     } else if !lists.iter().any(|list| cas.iter().any(|ca| list.is_signed_by(ca))) {
         report.warn(
-            "the files given with --trust include no client.crl of the former CA, so clients \
-             that were revoked are accepted again until their certificates expire; revoke each \
-             of those clients again with `etcd cert revoke NAME`",
+            "the files given with --trust include no revocation list (client.crl) from before \
+             the recovery, so clients that were revoked are accepted again until their \
+             certificates expire; revoke each of those clients again with `etcd cert revoke \
+             NAME`",
         );
     }
 }

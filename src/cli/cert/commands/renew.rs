@@ -28,8 +28,9 @@ flags! { FLAGS + [APPLICATIONS_DIR, KEY_TYPE];
         placeholder("90d");
     FORCE: bool = "force", "Renew now, even if the certificate is not due for renewal.";
     IF_NEEDED: bool = "if-needed",
-        "Do nothing unless --pki-dir, or else the server's own ETCD_PKI_DIR, holds a CA or an\n    \
-             issuer.json. The service's timer uses this.";
+        "Do nothing if the certificate directory is not managed by `etcd cert` (it has no CA and \
+         no issuer.json). The directory is --pki-dir, by default the server's ETCD_PKI_DIR. The \
+         renewal timer uses this flag.";
     ISSUER: Vec<String> = "issuer",
         "Use these issuer URLs from now on, instead of the URLs in issuer.json.",
         placeholder("URL,…");
@@ -92,9 +93,9 @@ fn renew(layout: &Layout, args: &Args, context: &Context) -> Result<Report, Comm
         }
         if life.is_some() || !more.is_empty() {
             return Err(CommandError::Usage(format!(
-                "the issuer renews a certificate with its current names and validity; --san and \
-                 --ttl work only on a machine with the CA keys; to change a member's address, \
-                 run `{}`",
+                "a renewal through the issuer cannot change a certificate's names or validity \
+                 period; --san and --ttl work only on a machine with the CA keys; to change a \
+                 member's address, run `{}`",
                 CertTask::Rejoin { force: false }.command(layout.dir())
             )));
         }
@@ -342,9 +343,9 @@ fn reload_advice(layout: &Layout, steps: &[Step]) -> Option<String> {
         return None;
     }
     Some(format!(
-        "reload or restart the clients that use {}, after copying certificate and key to them if \
-         they run elsewhere: many clients read these files once, and are refused when the old \
-         certificate expires",
+        "reload or restart the clients that use {}: many clients read their certificate only at \
+         startup, and are refused when the old certificate expires. If a client runs on another \
+         machine, first copy the new certificate and key to that machine",
         renewed.join(", ")
     ))
 }

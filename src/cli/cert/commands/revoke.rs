@@ -44,9 +44,9 @@ cert revoke 59165c9df9e88ebbfc37f119df1acf27",
     ..command("cert revoke", "SERIAL|NAME|FILE [flags]", "Revokes certificates")
 };
 
-pub(crate) const PROXY_ADVICE: &str = "copy client.crl to each proxy (`etcd grpc-proxy`), unless \
-    the proxy reads a member's CRL file directly, or downloads updates because its CRL \
-    directory contains an issuer.json";
+pub(crate) const PROXY_ADVICE: &str = "copy client.crl to each proxy (`etcd grpc-proxy`). You can skip a proxy that reads a member's \
+ CRL file directly. A proxy with an issuer.json next to its CRL file downloads the update \
+ automatically";
 
 pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let [which] = args.rest.as_slice() else {
@@ -90,8 +90,8 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         return Err(CommandError::Failed(format!(
             "no certificate with the name or serial number {which:?} was signed here; `{}` lists \
              all certificates, and you can also pass a file. The name is recorded as revoked \
-             anyway; the revocation holds for certificates that other issuers have already \
-             signed{lost}{unreached}",
+             anyway; the revocation takes effect for any certificates with this name that \
+             issuers on other machines have already signed{lost}{unreached}",
             CertTask::List.command(layout.dir())
         )));
     }
@@ -159,8 +159,8 @@ pub(crate) fn show_left(left: &[CertificateInfo], dir: &Path, report: &mut Repor
 
 pub(crate) fn not_revoked(info: &CertificateInfo, dir: &Path) -> String {
     format!(
-        "the same machine's {} {:?} is not revoked; if nobody needs that certificate, run on a \
-         machine that has the CA keys: {}",
+        "the {} {:?} is not revoked, although another certificate of the same machine is; if \
+         nobody needs the remaining certificate, run on a machine that has the CA keys: {}",
         Purpose::stated_in(info).describe(),
         info.name(),
         CertTask::Revoke { serial: &hex(&info.serial) }.elsewhere(dir)
@@ -241,8 +241,9 @@ fn show_unrecorded(
     if let Some(info) = revoked.iter().find(has_unknown) {
         report.code = 1;
         report.warn(format!(
-            "the records of what the CA {:?} has signed were lost, so other renewals of this \
-             certificate may be valid; to revoke all certificates with this name: {}",
+            "the list of certificates signed by the CA {:?} was lost, so older or newer \
+             certificates of the same client may still be valid; to revoke all certificates with \
+             this name: {}",
             info.issuer_name,
             CertTask::Revoke { serial: info.name() }.command(pki.layout().dir())
         ));
@@ -265,9 +266,9 @@ fn next(layout: &Layout, steps: &[Step]) -> Vec<String> {
     }
     vec![
         format!(
-            "members that were started with --client-crl-file and --peer-crl-file on {} reject \
-             the certificate within a second, close its connections, and pass the revocation \
-             list on to the other members",
+            "members whose --client-crl-file and --peer-crl-file point to {} will reject the \
+             certificate within a second, close its connections, and pass the revocation list on \
+             to the other members",
             lists.join(" and ")
         ),
         "if no member on this machine uses these CRL files, copy them to a member".to_owned(),

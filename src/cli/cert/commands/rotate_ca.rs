@@ -28,8 +28,8 @@ flags! { FLAGS + [ENDPOINTS];
     TIMEOUT: String = "timeout", "How long to wait for members.", placeholder("5m");
     CA_TTL: String = "ca-ttl", "Validity of the new CAs.", placeholder("10y");
     REVIEWED: String = "reviewed",
-        "Digest printed by `status`. The new CAs start signing only if the certificate list \
-         still matches.", placeholder("DIGEST");
+        "Replace the CAs only if the certificates to renew are still those that `rotate-ca \
+         status` listed with this digest.", placeholder("DIGEST");
     FORCE: bool = "force", "After --timeout, continue even if members or certificates are not ready.";
 }
 
@@ -154,8 +154,9 @@ impl Rotation {
         report.set("phase", trusted.phase.as_str().into());
         report.set("generation", trusted.generation.into());
         report.next(&[
-            "members now renew their certificates by themselves; copy the new files above to \
-             the clients that use them, and the new ca.crt to all clients when convenient"
+            "members now renew their certificates by themselves; copy the new files listed above \
+             to the clients that use them. All clients should also get the new ca.crt, but that \
+             is not urgent"
                 .to_owned(),
             format!(
                 "see which certificates still use the old CAs: {}",
@@ -248,7 +249,7 @@ impl Rotation {
         for url in if was_replaced { OtherIssuers::read(&self.layout)? } else { Vec::new() } {
             next.push(format!(
                 "the issuer at {url} has only the old CA keys; if that machine is still trusted, \
-                 run `{}` here, and {} there",
+                 run `{}` here, and then {} on that machine to give it the new keys",
                 CertTask::ADD_ISSUER.command(self.layout.dir()),
                 CertTask::Join { token: "TOKEN" }.elsewhere(self.layout.dir())
             ));

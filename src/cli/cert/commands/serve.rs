@@ -23,8 +23,8 @@ use etcd_pki::issuer::{Addresses, Issuer, IssuerAddress, IssuerOptions, PORT};
 
 flags! { FLAGS + [ENDPOINTS];
     LISTEN: String = "listen",
-        "URLs to listen on. Default: port 2382 on the addresses of etcd.service, or else on all \
-         addresses.", placeholder("URL,…");
+        "URLs to listen on. Default: port 2382 on the addresses of etcd.service, or on all \
+         addresses if those are unknown.", placeholder("URL,…");
     ADVERTISE: Vec<String> = "advertise",
         "URLs of this issuer to advertise to members and other issuers.", placeholder("URL,…");
     SAN: Vec<String> = "san",
@@ -55,9 +55,8 @@ ISSUER_OPTIONS of /etc/etcd/issuer.conf.",
 /// How long calls in flight may take to finish at shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 const STANDBY_INTERVAL: Duration = Duration::from_secs(2);
-const STANDING_BY: &str = "another issuer of these CAs is serving certificates on this port, \
-                           such as etcd-issuer.service; this process waits, and takes over when \
-                           the other issuer stops";
+const STANDING_BY: &str = "another issuer of these CAs (for example, etcd-issuer.service) is serving certificates on this \
+ port; this process waits, and takes over when the other issuer stops";
 
 pub(crate) fn run(args: &Args, _context: &Context) -> Result<Report, CommandError> {
     if let Some(word) = args.rest.first() {

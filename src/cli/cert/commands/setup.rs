@@ -12,10 +12,11 @@ use etcd_pki::issuer::Addresses;
 
 pub(crate) static COMMAND: Command = Command {
     description: "\
-etcd-pki.service runs this as root before each start of etcd.service, whose settings it reads. It
-moves the CA keys from DIR/ca to DIR-issuer/ca, where the server cannot read them; creates the CAs
-and certificates at the first start; renews expired certificates if the CA keys are here; and
-tells the issuer the member's addresses. Without the directory DIR-issuer it does nothing.",
+etcd-pki.service runs this as root before each start of etcd.service, whose settings it reads.
+It moves the CA keys from DIR/ca to DIR-issuer/ca, where the server cannot read them; creates
+the CAs and certificates at the first start; renews expired certificates if the CA keys are
+here; and tells the issuer the member's addresses. DIR is the certificate directory. If
+DIR-issuer does not exist, the command does nothing.",
     hidden: true,
     example: "cert setup",
     run: Some(|_, parsed, env| perform(run, parsed, env)),
@@ -31,7 +32,8 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         return Err(CommandError::Usage(format!("unexpected argument {word:?}")));
     }
     let missing = || {
-        CommandError::Failed("etcd.service is not installed; without it use `etcd init`".to_owned())
+        CommandError::Failed("etcd.service is not installed; to create certificates on a machine without the service, \
+         use `etcd init`".to_owned())
     };
     let service = machine::service(context)?.ok_or_else(missing)?;
     let of_service = Context { now: context.now, env: service.launch.variables.clone() };

@@ -28,9 +28,9 @@ pub(crate) static COMMAND: Command = Command {
     description: "\
 Lists every certificate and revocation list of the directory; or the files named; or, with
 --endpoints, the certificates that servers present, for which no client certificate is needed.
-For a directory it also checks that each issuer in issuer.json responds.
-`renew` means that a renewal is overdue, or a CA is due for replacement.
-Exit code: 0 all is well, 1 something needs attention, 2 something has expired.",
+For a directory it also checks that each issuer in issuer.json responds. The status `renew`
+means that a renewal is overdue, or a CA is due for replacement. Exit code: 0 if all is well, 1
+if something needs attention, 2 if something has expired.",
     example: "cert status
 cert status --endpoints https://db1:2379,https://db2:2379 --output json",
     flags: FLAGS,
@@ -395,7 +395,7 @@ fn problem(
     }
     match load_pair(certificate, key) {
         Err(TlsError::KeyMismatch { .. }) => {
-            Some("its key belongs to another certificate: renew the certificate".to_owned())
+            Some("the private key belongs to another certificate: renew the certificate".to_owned())
         }
         // A key that this user may not read is not a problem of the certificate.
         Err(TlsError::Read { .. }) | Ok(_) => None,

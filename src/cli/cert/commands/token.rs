@@ -26,13 +26,14 @@ flags! { FLAGS;
     TTL: String = "ttl", "How long the token is valid.", placeholder("30m");
     USES: String = "uses", "How many clients may use the token. A member's token works once.", placeholder("1");
     ISSUER: Vec<String> = "issuer",
-        "URLs of the issuer. Default: port 2382 of the member's address or this machine's name.", placeholder("URL,…");
+        "URLs of the issuer. Default: port 2382 at the local member's address or, without a \
+         local member, at this machine's host name.", placeholder("URL,…");
     SAN: Vec<String> = "san",
         "Extra host names and addresses, besides NAME, that the member's certificates may have.",
         placeholder("NAME,…");
     CAN_ISSUE: bool = "can-issue",
-        "The member also gets the keys of the issuing CAs, so that it renews certificates and admits\n    \
-             machines when this machine is lost.";
+        "Also give the new member the keys of the issuing CAs, so that certificates can still be \
+         issued and renewed if this machine is lost.";
     STANDBY: bool = "standby", "Join as a standby: a learner that is never promoted, for \
         disaster recovery.";
 }
@@ -193,8 +194,8 @@ fn own_url(addresses: Option<&Addresses>, role: Role) -> Result<String, CommandE
     match addresses.map(|addresses| addresses.advertise.first()) {
         Some(Some(url)) => Ok(url.clone()),
         Some(None) if role == Role::Member => {
-            let text = "this member runs on localhost, where no other machine can reach it; give \
-                        the member a network address (its data is kept)";
+            let text = "this member runs on localhost, where no other machine can reach it; give the member \
+             a network address (the member keeps its data)";
             Err(CommandError::Repairable(text.to_owned(), CertTask::SetAddress))
         }
         Some(None) => Ok(format!("https://127.0.0.1:{PORT}")),
@@ -284,7 +285,7 @@ fn revoke(args: &Args, context: &Context, id: &str) -> Result<Report, CommandErr
     if record.can_issue && !record.keys.is_empty() {
         report.warn(
             "the machine that used the token has the keys of the issuing CAs; only `etcd cert \
-            rotate-ca` invalidates them",
+             rotate-ca` invalidates those keys",
         );
     }
     if !record.keys.is_empty() {

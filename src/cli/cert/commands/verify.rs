@@ -24,7 +24,7 @@ flags! { FLAGS + [CACERT, TIMEOUT];
         "Client certificate to present; clients/admin.crt if not given.", placeholder("FILE");
     KEY: String = "key", "Private key of --cert.", placeholder("FILE");
     SERVER_NAME: String = "server-name",
-        "The name for SNI and verification, if not the one in the URL.", placeholder("NAME");
+        "Host name to send as SNI and to expect in the certificate. Default: the URL's host.", placeholder("NAME");
 }
 
 pub(crate) static COMMAND: Command = Command {
@@ -102,8 +102,8 @@ fn protocol(probe: &ProbeResult, url: &Url, checks: &mut Checklist) {
         Some(HandshakeFailure::Plaintext) => checks.fail(
             "protocol",
             "the server speaks plaintext on this port",
-            "use http:// in the endpoint, or https:// in the server's listen URL with --cert-file and \
-             --key-file",
+            "use http:// in the endpoint, or enable TLS on the server: give it an https:// \
+             listen URL, --cert-file and --key-file",
         ),
         Some(HandshakeFailure::Incompatible(why)) => checks.fail(
             "protocol",
@@ -166,8 +166,8 @@ fn trust(
             let trusted: Vec<&str> = trusted.iter().map(|one| one.subject.as_str()).collect();
             let last = info.last().unwrap_or(leaf);
             let detail = format!(
-                "{links}; the last certificate's issuer is {:?} but the trusted CA file {} holds \
-                 only {}",
+                "{links}; the chain is not trusted: the last certificate's issuer is {:?} but \
+                 the trusted CA file {} holds only {}",
                 last.issuer,
                 ca.display(),
                 trusted.join(", ")
@@ -239,8 +239,7 @@ fn serving(leaf: &CertificateInfo, name: &str, layout: &Layout, checks: &mut Che
         checks.fail(
             "purpose",
             "not valid for servers: the extended key usage lacks serverAuth",
-            "give the server a server certificate from `etcd cert issue server`, or from your \
-             own CA",
+            "replace the certificate with one from `etcd cert issue server`, or from your own CA",
         );
     }
     let hosts = if leaf.hosts.is_empty() { "nothing".to_owned() } else { leaf.hosts.join(", ") };
@@ -249,9 +248,12 @@ fn serving(leaf: &CertificateInfo, name: &str, layout: &Layout, checks: &mut Che
     } else {
         checks.fail(
             "name",
-            format!("requested: {name}; the certificate is valid for: {hosts}"),
+            format!(
+                "the certificate does not cover the requested name {name}; it is valid for: {hosts}"
+            ),
             &format!(
-                "use one of the certificate's names, or on the server {}",
+                "connect with one of the certificate's names, or add the requested name by \
+                 running this on the server: {}",
                 CertTask::AddHosts { name: "server", hosts: name }.elsewhere(layout.dir())
             ),
         );
@@ -328,8 +330,10 @@ fn refusal_reason(
         return (text, "check the clocks of both machines".to_owned());
     }
     if !leaf.connects {
-        let text =
-            format!("{name:?} is not for clients: it was issued for a server, or lacks clientAuth");
+        let text = format!(
+            "{name:?} cannot be used as a client certificate: it was issued for a server, or \
+             lacks clientAuth"
+        );
         return (text, format!("present a client's certificate: {another}"));
     }
     let is_taken = |info: &CertificateInfo| takes.contains(&info.issuer);
@@ -385,7 +389,7 @@ fn pair(
             chain
         }
         Err(error) => {
-            let fix = "pass the certificate first, in PEM, and then its key";
+            let fix = "pass two PEM files in this order: --pair CERT KEY";
             checks.fail("certificate", error.to_string(), fix);
             Vec::new()
         }
@@ -408,7 +412,8 @@ fn pair(
 fn use_of(leaf: &CertificateInfo, checks: &mut Checklist) {
     let may = match (leaf.serves, leaf.connects) {
         (true, true) => {
-            "valid for servers and clients (serverAuth and clientAuth), as a member needs"
+            "valid for servers and clients (serverAuth and clientAuth); a peer certificate needs \
+             both"
         }
         (true, false) => "valid for servers (serverAuth)",
         (false, true) => "valid for clients (clientAuth)",
@@ -424,7 +429,7 @@ fn use_of(leaf: &CertificateInfo, checks: &mut Checklist) {
     match (leaf.serves, leaf.hosts.is_empty()) {
         (true, true) => checks.fail(
             "name",
-            "the certificate is valid for no host name and no address",
+            "the certificate lists no host name and no address",
             "reissue the certificate with subject alternative names: clients ignore the common \
              name",
         ),
@@ -441,13 +446,14 @@ fn private_key(certificate: &Path, path: &Path, context: &Context, checks: &mut 
         Err(why @ TlsError::KeyMismatch { .. }) => checks.fail(
             "key",
             why.to_string(),
-            "use the matching key, or replace both (`etcd cert renew`, if `etcd cert` created \
-             them)",
+            "use the matching key, or replace both the certificate and the key (`etcd cert \
+             renew`, if `etcd cert` created them)",
         ),
         Err(why) => checks.fail(
             "key",
             why.to_string(),
-            "pass the certificate first and then its key, and run this as the server's user",
+            "check the order of the files (--pair CERT KEY), and run this command as the user \
+             that runs etcd",
         ),
     }
     if !path.exists() {

@@ -28,7 +28,8 @@ flags! {
     TIMEOUT: String = "timeout",
         "How long to retry a request that the cluster cannot serve yet.", placeholder("1m");
     FORCE: bool = "force",
-        "Remove a running member even if another machine has used the same name before.";
+        "Remove a running member even if NAME could also mean an earlier machine that the member \
+         replaced.";
 }
 
 pub(crate) static COMMAND: Command = Command {
@@ -172,8 +173,8 @@ impl Departure<'_> {
         let listed = context::block_on(self.cluster.members_without(None));
         if !matches!(&listed, Ok(Ok(members)) if members.iter().any(|member| member.id == id)) {
             return format!(
-                "Nothing was revoked or deleted, but {name:?} may have been removed, so the command \
-                 must be repeated."
+                "Nothing was revoked or deleted, but {name:?} may have been removed from the \
+                 cluster. Repeat the command to finish the removal."
             );
         }
         let state = format!("{name:?} is still a member, and nothing was revoked or deleted.");
@@ -309,8 +310,8 @@ impl Departure<'_> {
         let mut next = vec![revoke::PROXY_ADVICE.to_owned()];
         if done.exposure.is_empty() {
             report.say(format!(
-                "\nNo record shows that {name:?} had the CA keys. If it never had them, you do \
-                 not need to replace the CAs."
+                "\nNo record shows that {name:?} had the CA keys. Unless you know that the keys \
+                 were on that machine, you do not need to replace the CAs."
             ));
         } else {
             report.code = 1;

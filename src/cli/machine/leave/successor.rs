@@ -44,10 +44,10 @@ impl Departure<'_> {
             Ok(response) if response.is_repeated => Err(self.spared("here", &response)),
             Ok(_) if self.is_successor_by_own_records(id) => {
                 let warnings = vec![
-                    "Nothing was revoked, because the other issuer has no record of the machine \
-                     that used this name before. Run `etcdctl doctor` here to list that \
-                     machine's valid certificates, and revoke each with `etcd cert revoke \
-                     SERIAL`."
+                    "Nothing was revoked, because the certificate issuer that was contacted has \
+                     no record of the earlier machine with this member name. Run `etcdctl \
+                     doctor` here to list the earlier machine's valid certificates, and revoke \
+                     each with `etcd cert revoke SERIAL`."
                         .to_owned(),
                 ];
                 let nothing = DismissResponse { warnings, ..DismissResponse::default() };
@@ -56,8 +56,9 @@ impl Departure<'_> {
             // An issuer before 0.10.0 refuses this call, and the departure has checks of its own.
             Ok(_) | Err(IssuerError::Refused(_)) => Ok(()),
             Err(error) => Err(CommandError::Failed(format!(
-                "nothing was changed, because it is not known whether another machine used the \
-                 name {:?} before: {error}. To remove the member on this machine, add --force",
+                "nothing was changed, because the name {:?} might also refer to an earlier \
+                 machine, and the certificate issuer could not be asked: {error}. To remove the \
+                 member on this machine, add --force",
                 self.name
             ))),
         }
@@ -77,9 +78,9 @@ impl Departure<'_> {
     pub(super) fn spared(&self, location: &str, done: &DismissResponse) -> CommandError {
         let dir = self.machine.layout.dir();
         let mut lines = vec![format!(
-            "no member was removed, because {:?} may refer to a machine that was replaced, and a \
-             newer member with the same name runs {location}; to remove the newer member, add \
-             --force",
+            "no member was removed, because {:?} is ambiguous: it may refer to a machine that \
+             was replaced, or to the newer member that runs {location}; to remove the newer \
+             member, add --force",
             self.name
         )];
         for info in done.certificates.iter().flat_map(|der| CertificateInfo::parse(der)) {

@@ -65,7 +65,7 @@ impl Departure<'_> {
                 return Err(CommandError::Failed(format!(
                     "the member is removed, but its certificates may not have been revoked: \
                      {error}; run this command on another machine that has the CA keys, and then \
-                     here again"
+                     repeat it on this machine"
                 )));
             }
             revoked = listed?;
@@ -85,8 +85,8 @@ impl Departure<'_> {
         delete(std::iter::once(layout.ca_dir()).chain(keys), &mut report)?;
         report.set("replace_cas", false.into());
         report.say(format!(
-            "\nThe data stays in {}. Replace the CAs only if this machine had the \
-             CA keys and someone else could obtain its disk or a copy.",
+            "\nThe data stays in {}. Replace the CAs only if this machine had the CA keys and \
+             someone else could obtain this machine's disk or a copy of the disk.",
             config.member.data_dir.display()
         ));
         Ok(report)
@@ -155,9 +155,9 @@ fn check_records_can_be_fetched(
     };
     if context::block_on(updater.poll(&own, 0))??.reached().is_empty() {
         return Err(CommandError::Failed(format!(
-            "nothing was changed, because this machine's issuer must first send its certificate \
-             records to another issuer; start etcd-issuer.service or `{} --advertise URL`, and \
-             repeat the command after ten seconds",
+            "nothing was changed, because this machine's issuer must first tell an issuer on \
+             another machine which certificates it has signed; start etcd-issuer.service or `{} \
+             --advertise URL`, and repeat the command after ten seconds",
             CertTask::Serve.command(layout.dir())
         )));
     }

@@ -123,8 +123,9 @@ pub(super) async fn check_no_cluster(
     match responding(&others).await.first() {
         None => Ok(()),
         Some((url, _)) => Err(CommandError::NeedsToken(format!(
-            "the cluster exists already, since its issuer {url} responds, and this token can \
-             only bootstrap a new cluster. To bring this machine back, {}",
+            "the cluster exists already (its certificate issuer at {url} responds), but this \
+             token can only bootstrap a new cluster. To add this machine to the existing \
+             cluster, {}",
             how_to_rejoin(&token.name, layout)
         ))),
     }

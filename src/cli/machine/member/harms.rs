@@ -109,8 +109,9 @@ impl Member<'_> {
         let stop =
             if self.machine.is_service { "" } else { "stop the member and its issuer, and " };
         Some(format!(
-            "If {name} was reinstalled and then created this token, rejoin that machine instead: \
-             run {create}; then, on {name}, {stop}run {}. ",
+            "If {name} was reinstalled and this token was created there afterwards, add {name} \
+             back to this machine's cluster instead: run {create}; then, on {name}, {stop}run \
+             {}. ",
             CertTask::Rejoin { force: true }.elsewhere(dir)
         ))
     }
@@ -145,7 +146,8 @@ impl Member<'_> {
         }
         Ok(Some(format!(
             "the cluster at {} was bootstrapped empty, so {} may hold the last copy of the \
-             earlier data. To keep that data, stop the other members, and on this machine {}.",
+             previous cluster's data. To keep that data, stop the other members, and on this \
+             machine {}.",
             contact.url,
             config.member.data_dir.display(),
             Advice::Recover.instruction(&self.machine.as_written())

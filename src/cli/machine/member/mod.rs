@@ -78,8 +78,8 @@ impl<'a> Member<'a> {
             Some(_) => Machine::to_configure(layout, given, force, context)?,
             None if force => {
                 return Err(CommandError::Usage(
-                    "--force takes this machine out of its current cluster, and needs a token of \
-                     the other cluster"
+                    "--force takes this machine out of its current cluster, and needs a token \
+                     from the cluster that you want to join"
                         .to_owned(),
                 ));
             }
@@ -141,7 +141,8 @@ impl<'a> Member<'a> {
         let is_named = args.get(&PEER_URL).is_some() && args.get(&CLIENT_URL).is_some();
         match context::address(args)?.or(self.source.as_deref().filter(|_| is_new || has_moved)) {
             Some(_) if !self.settings.is_secure() => {
-                let hint = "this member has URLs without TLS; change its addresses in its settings, and repeat the command";
+                let hint = "this member has URLs without TLS, which this command cannot change; put the new \
+                 address into the member's settings by hand, and repeat the command";
                 return Err(CommandError::Failed(hint.to_owned()));
             }
             Some(host) => self.settings.move_to(present, host),
@@ -302,8 +303,8 @@ impl<'a> Member<'a> {
                  on that machine, or create a token for this member. {}",
                 token.name,
                 harm.unwrap_or(
-                    "--force joins as a new member, and moves this member's current \
-                    data to the set-aside directory"
+                    "--force joins as a new member, and keeps this member's old data in a \
+                     directory named `set-aside`"
                 )
             ))),
             Root::Missing | Root::Same | Root::MaybeRotated => Ok(()),

@@ -127,8 +127,8 @@ impl Member<'_> {
         match decision {
             Ok(_) => Ok(()),
             Err(GuardError::Refused(text)) => Err(CommandError::Failed(format!(
-                "the member list was not changed, because a loss was not accepted.\n{text} The \
-                 token stays valid for this machine."
+                "the member list was not changed, because the command risks a loss that you have not accepted.\n\
+                 {text} The token stays valid for this machine."
             ))),
             Err(error) => Err(error.into()),
         }

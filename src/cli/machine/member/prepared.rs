@@ -170,8 +170,9 @@ impl Member<'_> {
 
     fn not_new(&self, token: &Token) -> CommandError {
         CommandError::NeedsToken(format!(
-            "a token from `etcd prepare` is for a new machine, and this machine has been a \
-             member, with its data in {}. To add the machine to an existing cluster, {}",
+            "a token from `etcd prepare` is for a new machine, but this machine has been a \
+             member before and still has data in {}. To add the machine to an existing cluster, \
+             {}",
             self.present.member.data_dir.display(),
             how_to_rejoin(&token.name, &self.machine.layout)
         ))

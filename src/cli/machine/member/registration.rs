@@ -88,9 +88,9 @@ impl Member<'_> {
         let registered = admitted.map_or_else(register, Ok);
         let initial_cluster = registered.inspect_err(|_| {
             eprintln!(
-                "the join is unfinished, so repeat it before you start the member; the new keys \
-                 and certificates stay in {}; delete them if you no longer want this machine to \
-                 join",
+                "the join is unfinished; repeat `etcd join` before you start the member. The new \
+                 keys and certificates stay in {}; delete them if you no longer want this \
+                 machine to join",
                 self.machine.layout.dir().display()
             );
         })?;

@@ -33,9 +33,9 @@ pub(super) fn loss(config: &Config, on: &Installation) -> Result<Option<String>,
         Err(why) => format!("may have keys ({why})"),
     };
     Ok(Some(format!(
-        "{} is the only member of its cluster, and its data in {} {state}. To keep serving these \
-         keys, let the other machines join this machine. To save a copy, stop the member, and \
-         {}.",
+        "{} is the only member of its cluster, and its data in {} {state}. To keep serving this \
+         data, join the other machines to this machine's cluster instead. To save a copy of the \
+         data, stop the member, and {}.",
         member.name,
         member.data_dir.display(),
         Advice::SaveStore { file: "former.db".to_owned() }.instruction(on)

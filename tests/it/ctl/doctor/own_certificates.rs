@@ -248,7 +248,7 @@ fn after_a_refused_join_no_start_is_advised() {
     let join =
         format!("etcd cert join {token} --pki-dir=pki --client-url={client} --peer-url={peer}");
     let refused = operator.run(&format!("{join} --timeout=1s"));
-    assert!(refused.stderr.contains("the new keys and certificates stay"), "{refused:?}");
+    assert!(refused.stderr.contains("The new keys and certificates stay"), "{refused:?}");
     let learner = added.split_whitespace().nth(1).unwrap();
     first.operator.succeed(&format!("etcdctl member remove {learner}"));
     // The first member may have polled its issuer before that was started.

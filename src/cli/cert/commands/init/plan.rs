@@ -31,9 +31,9 @@ pub(super) fn of_certificates(layout: &Layout, args: &Args) -> Plan {
         return plan;
     }
     let access = format!(
-        "a member has run with these CAs; if they are overwritten, that member would reject all \
-         its clients. To replace the CAs without downtime, run `{}` on a machine with the CA \
-         keys",
+        "a member has already used the existing CAs; if the CAs are overwritten, that member \
+         would reject all its clients. To replace the CAs without downtime, run `{}` on a \
+         machine with the CA keys",
         CertTask::RotateCas(RotationStep::Start).command(layout.dir())
     );
     plan.harm(Harm::Access, access);

@@ -70,9 +70,10 @@ impl View {
             let generation = report.as_ref().map(|report| report.generation);
             let mut blocker = match generation {
                 None => Some(
-                    "has not reported which CAs it trusts; `etcd cert serve` must run, and the \
-                     member's issuer.json must contain the URL of that issuer (`etcd cert issue \
-                     peer NAME --issuer URL` writes that file)"
+                    "has not reported which CAs it trusts; check that the certificate issuer \
+                     (`etcd cert serve`) is running, and that the member's issuer.json contains \
+                     the issuer's URL (`etcd cert issue peer NAME --issuer URL` writes \
+                     issuer.json)"
                         .to_owned(),
                 ),
                 Some(found) if found != trusted.generation => {
@@ -102,9 +103,8 @@ impl View {
             missing.extend(self.certificates());
             missing.extend(self.unrecorded.iter().map(|name| {
                 format!(
-                    "any certificates that the former CA {name:?} signed, which cannot be listed \
-                     because its records were lost; add --force once none of those certificates \
-                     is in use"
+                    "any certificates that the former CA {name:?} signed (the list of those \
+                     certificates was lost); add --force once you are sure that none is in use"
                 )
             }));
         }
