@@ -52,7 +52,7 @@ pub(super) fn choose(
             let found = listed(&found);
             let used = default.display();
             warnings.push(format!(
-                "the directories {found} each hold data, and {used} is used: {REMEDY}"
+                "the directories {found} each hold data; etcd is using {used}: {REMEDY}"
             ));
         }
         candidates = vec![&default];
@@ -97,8 +97,9 @@ fn with_data(candidates: Vec<&Path>) -> Result<Vec<PathBuf>, String> {
                 if source.kind() == ErrorKind::PermissionDenied =>
             {
                 return Err(format!(
-                    "{} may hold data, and this user cannot read it: run as the directory's owner \
-                     (for root, use the image whose tag ends in -root), or {REMEDY}",
+                    "{} may hold data, and the user running etcd cannot read it: run as the \
+                     directory's owner (for root, use the image whose tag ends in -root), or \
+                     {REMEDY}",
                     candidate.display()
                 ));
             }
@@ -124,7 +125,10 @@ fn refuse_other_names(homes: &[&Path], counts: impl Fn(&Path) -> bool) -> Result
     others.sort();
     match with_data(others.iter().map(PathBuf::as_path).collect())?.as_slice() {
         [] => Ok(()),
-        found => Err(format!("there is data under another --name in {}: {REMEDY}", listed(found))),
+        found => Err(format!(
+            "found the data of a member with another --name in {}: {REMEDY}",
+            listed(found)
+        )),
     }
 }
 

@@ -145,7 +145,7 @@ impl Parser<'_> {
             let winner =
                 equal.max_by_key(|(_, (other, ..))| other).filter(|(at, _)| *at != position);
             if let Some((_, (_, other, _))) = winner {
-                ignore(format!("{path} is given twice; line {other} is used"), false);
+                ignore(format!("{path} is given twice; the value on line {other} is used"), false);
             } else if let Some((setting, known)) = settings::by_path(&path) {
                 let name = format!("{}:{line}: {known}", self.path);
                 let text = text_of(Kind::Text, node).unwrap_or_default();

@@ -114,7 +114,7 @@ fn abandons_data(name: &str, file: &Stack, all: &Stack, directory: &Path) -> Opt
     (!old.is_empty() && has_data(&old)? && !has_data(&new)?).then(|| {
         format!(
             "{}: {new} ({new_origin}), which is empty, overrides {old} ({old_origin}), which holds \
-             data; unset the variable",
+             data; unset the variable to use the existing data",
             key.name
         )
     })

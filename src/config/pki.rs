@@ -85,7 +85,7 @@ pub(super) fn derive(stack: &mut Stack) -> Option<String> {
     if !AutoCompaction::NEAR_QUOTA.is_set(stack) && file.is_file() {
         AutoCompaction::NEAR_QUOTA.derive(stack, true, &file.display().to_string());
     }
-    Some(format!("unset certificate settings default to the files in {dir}"))
+    Some(format!("certificate settings that you have not set default to the files in {dir}"))
 }
 
 impl Side {

@@ -156,7 +156,7 @@ impl Service {
             Some(args) => launch.args = args.into_iter().map(Into::into).collect(),
             None => {
                 settings.wrapper = Some(format!(
-                    "{}: {}; flags that it passes to etcd are not shown",
+                    "{}: {}; flags that this program passes to etcd are not shown",
                     command.source,
                     Phrase::AnotherProgram
                 ));

@@ -255,7 +255,7 @@ fn settings_without_effect_get_a_warning() {
         ("--max-wals=3", "max-wals (flag --max-wals) changes nothing"),
         ("--snapshot", "snapshot (flag --snapshot) changes nothing"),
         ("--backend-batch-limit=3", "backend-batch-limit"),
-        ("--proxy-failure-wait=7", "a proxy fails over to another member at once"),
+        ("--proxy-failure-wait=7", "a proxy fails over to another member immediately"),
         ("--peer-auto-tls", "scheme is HTTP while auto TLS is enabled"),
         ("--cert-file=/c", "scheme is HTTP while key and cert files are present"),
         ("--client-cert-auth", "scheme is HTTP while client certificates are required"),

@@ -192,7 +192,7 @@ impl Node {
                     hidden,
                     "this member and a peer hold different data; the member that differs from a \
                      majority stops. If neither member stops, start the missing members, or \
-                     choose the right data: start that member with --force-new-cluster, and run \
+                     start the member that has the right data with --force-new-cluster, and run \
                      `etcd rejoin` on the others"
                 );
             }),

@@ -33,8 +33,8 @@ pub enum ProposeError {
     TimeoutConnectionLost,
     /// The request was applied, but reached this member inside a snapshot, which holds no outcomes.
     #[error(
-        "the request was applied, but its outcome is not known to this member, which received a \
-         snapshot instead"
+        "the request was applied, but this member does not know the result, because it caught up \
+         from a snapshot"
     )]
     OutcomeUnknown,
     /// The request was bound to a leader's term, and that term is over; nothing was proposed.
@@ -85,8 +85,8 @@ pub enum ConsensusError {
     )]
     LostData(MemberId),
     #[error(
-        "the other members no longer recognise the store of member {0}, which is damaged: {1}. \
-         The store has not been deleted. {advice}",
+        "the store of member {0} is damaged, and the other members no longer recognise it as \
+         that member's store: {1}. The store has not been deleted. {advice}",
         advice = .0.replacement_advice()
     )]
     Unrecognised(MemberId, String),
@@ -95,9 +95,9 @@ pub enum ConsensusError {
     #[error(
         "`etcd recover` has replaced the cluster of member {0} with a recovered cluster, so the \
          member no longer serves. The member's store is kept, and may hold writes that the \
-         recovered cluster lacks. Run `etcd rejoin` to move the store to the set-aside directory \
-         and join the recovered cluster; if `etcd recover` was interrupted on this machine, run \
-         it again instead"
+         recovered cluster lacks. Run `etcd rejoin` to move the store to the `set-aside` \
+         subdirectory of the data directory and join the recovered cluster; if `etcd recover` \
+         was interrupted on this machine, run it again instead"
     )]
     Replaced(MemberId),
     /// The Raft log could not be read, written or decoded.
@@ -105,13 +105,14 @@ pub enum ConsensusError {
     Log(#[source] io::Error),
     /// The state has applied entries beyond the end of the log, so the end of the log was lost.
     #[error(
-        "the state database has applied entry {applied} but the log ends at {last}: \
-         the newest log file is missing, or this log belongs to another store; check --wal-dir; otherwise, {REPAIR}"
+        "the state database has applied entry {applied} but the log ends at {last}: the newest \
+         log file is missing, or this log belongs to another store; check --wal-dir; if \
+         --wal-dir is correct, {REPAIR}"
     )]
     LogBehindState { applied: u64, last: u64 },
     #[error(
-        "the state database has applied entries up to {applied} but the log holds none before {purged}: \
-         the state database was damaged; {REPAIR}"
+        "the state database has applied entries up to {applied} but the Raft log has already \
+         discarded the entries before {purged}: the state database was damaged; {REPAIR}"
     )]
     StateBehindLog { applied: u64, purged: u64 },
     #[error("heartbeat and election timers: {0}")]

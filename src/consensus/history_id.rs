@@ -44,7 +44,7 @@ impl Node {
         } else if committed != Some(id) {
             let op = Op::MemberAttributes(history_attributes(id));
             if let Err(error) = self.proposer().propose_in(term, op).await {
-                tracing::debug!(%error, "the leader could not commit the cluster's lineage ID, which distinguishes \
+                tracing::debug!(%error, "the leader could not commit the ID that distinguishes \
                      this cluster from a restored or recreated cluster");
             }
         }

@@ -65,7 +65,8 @@ impl Metrics {
             ),
             promoted: registry.counter(
                 "etcd_server_learner_promote_successes",
-                "Learners that this leader promoted on request.",
+                "Number of learner promotion requests that succeeded while this member was the \
+                 leader.",
             ),
             not_promoted: registry.counter_vec(
                 "etcd_server_learner_promote_failures",

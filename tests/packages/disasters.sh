@@ -61,7 +61,7 @@ lose_two_machines() {
   switch_on 2
   eventually "doctor names the command beside the rebooted survivor" fails_with 'etcd recover' on 2 etcdctl doctor
   recover_on 2 recover-store
-  eventually "doctor asks for a backup of the recovered data" fails_with 'recovered or restored after' on 2 etcdctl doctor
+  eventually "doctor asks for a backup of the recovered data" fails_with 'since it was recovered or restored' on 2 etcdctl doctor
   run_on 2 'echo BACKUP_KEEP=0 >/etc/etcd/backup.conf; systemctl start etcd-backup || rm /etc/etcd/backup.conf'
   eventually "it reports a backup that has failed" fails_with 'etcd-backup.service has failed' on 2 etcdctl doctor
   check "the command, repeated, changes nothing" on 2 sh -c 'etcd recover | grep "already the only member"'

@@ -71,7 +71,7 @@ pub(super) fn check(stack: &Stack, config: &Config, found: &mut Diagnostics) {
     if !config.member.v2_prefix.is_empty() {
         found.warn(
             "experimental-enable-v2v3 applies only when a data directory of the Go etcd is \
-             converted; from then on the keys of API version 2 are below /_etcd/v2/",
+             converted; after the conversion, v2 keys are stored under the prefix /_etcd/v2/",
         );
     }
     found.warnings.extend(auth::cost(Auth::BCRYPT_COST.get(stack)).1);
@@ -298,8 +298,8 @@ fn unused_initial_cluster(config: &Config, found: &mut Diagnostics) {
         && let Err(error) = super::initial_members(&config.cluster.initial_cluster)
     {
         found.warn(format!(
-            "--initial-cluster is not a list of NAME=URL; the flag is ignored now, but would stop \
-             this member from starting with an empty data directory ({error})"
+            "--initial-cluster is not a list of NAME=URL; the flag is ignored now, but startup \
+             would fail if the data directory were empty ({error})"
         ));
     }
 }

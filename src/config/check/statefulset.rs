@@ -19,14 +19,14 @@ pub(super) fn check(stack: &Stack, config: &Config, found: &mut Diagnostics) {
     if set.ordinal(name).is_none() {
         let first = set.pod(0);
         found.error(format!(
-            "--statefulset needs the pod's name as --name, such as {first}, and not {name:?}"
+            "--statefulset needs the pod's name as --name, such as {first}; got {name:?}"
         ));
     }
     let is_own = |host: &str| host.split_once('.').is_some_and(|(pod, _)| pod == name);
     if !matches!(&config.member.initial_advertise_peer_urls[..], [url] if is_own(url.host())) {
         found.error(format!(
-            "--statefulset needs one URL in --initial-advertise-peer-urls, whose host begins with \
-             the names of the pod and of its headless Service, such as https://{name}.{}:2380",
+            "--statefulset needs one URL in --initial-advertise-peer-urls; the host must begin \
+             with POD.HEADLESS-SERVICE, such as https://{name}.{}:2380",
             set.name
         ));
     }
@@ -37,8 +37,8 @@ pub(super) fn check(stack: &Stack, config: &Config, found: &mut Diagnostics) {
     }
     if config.cluster.force_new {
         found.error(format!(
-            "--force-new-cluster would turn each pod into a separate cluster; name one pod in the \
-             key recover-from of the ConfigMap {}-cluster instead",
+            "--force-new-cluster would turn each pod into a separate cluster; instead, set the \
+             key recover-from of the ConfigMap {}-cluster to the name of the pod to recover from",
             set.name
         ));
     }
@@ -56,7 +56,7 @@ fn certificates(config: &Config, found: &mut Diagnostics) {
         && files.len() != 5 + usize::from(config.client_tls.verifies_callers())
     {
         found.error(
-            "--statefulset-ca-secret needs a different file path in each of these flags: \
+            "--statefulset-ca-secret needs each of these flags set to a separate file: \
              --cert-file, --key-file, --peer-cert-file, --peer-key-file, --peer-trusted-ca-file \
              and, with --client-cert-auth, --trusted-ca-file",
         );

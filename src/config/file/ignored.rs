@@ -32,7 +32,10 @@ impl Parser<'_> {
                 let applied = applied.join(" and ");
                 self.report_ignored(
                     *line,
-                    &format!("{reason} (it is a security setting, so it is applied as {applied})"),
+                    &format!(
+                        "{reason} (because this setting affects security, it is still \
+                        applied as {applied})"
+                    ),
                 );
             }
         }
@@ -91,7 +94,8 @@ impl Parser<'_> {
         }
         if !is_certain {
             return Err(format!(
-                "the key may be a security setting, so the server refuses to start: write {path}"
+                "the key may be a security setting, so the server refuses to start: correct the \
+                 key to {path}"
             ));
         }
         self.contents

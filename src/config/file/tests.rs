@@ -98,7 +98,7 @@ fn an_unknown_key_is_reported_with_its_line_and_a_suggestion() {
             "name: x\nclient-transport-security:\n  client-cert-auht: true",
             "f:3: unknown key client-transport-security.client-cert-auht; did you mean \
              client-transport-security.client-cert-auth? (it may be a security setting, so the \
-             server refuses to start: write client-transport-security.client-cert-auth)",
+             server refuses to start: correct the key to client-transport-security.client-cert-auth)",
         ),
         (
             "lisen-client-urls: x",
@@ -135,7 +135,7 @@ fn all_errors_of_a_file_are_reported_at_once() {
             "f:3: election-timeout: invalid value \"abc\": parse error",
             "f:4: peer-transport-security must be a section of keys and values",
             "f:5: log-outputs: expected a value, found a section",
-            "f:1: name is given twice; line 2 is used",
+            "f:1: name is given twice; the value on line 2 is used",
         ]
     );
 }

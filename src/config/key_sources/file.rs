@@ -36,7 +36,10 @@ impl FileKey {
                 (io::ErrorKind::PermissionDenied, _) => {
                     "make this process's user the owner of the key file"
                 }
-                (_, KeySource::Credential(_)) => "check the name in the unit's LoadCredential=",
+                (_, KeySource::Credential(_)) => {
+                    "check that the credential name matches \
+                    LoadCredential= in the systemd unit"
+                }
                 _ => {
                     "specify an existing key file; `etcdutl encryption keygen FILE` creates a new \
                      key"

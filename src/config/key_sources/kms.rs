@@ -156,11 +156,15 @@ impl KeyService {
         self.error(&match status.code() {
             Code::Unavailable => {
                 format!(
-                    "is unavailable ({why}): start the plugin, and let this user open its socket"
+                    "is unavailable ({why}): start the plugin, and give this process's user \
+                     access to the plugin's socket"
                 )
             }
             Code::ResourceExhausted => {
-                format!("is throttling {method} ({why}): try again later, or raise its quota")
+                format!(
+                    "is throttling {method} ({why}): try again later, or raise the request \
+                    quota of the KMS"
+                )
             }
             Code::Unimplemented => format!("has no method {method}: use a plugin for KMS v2"),
             _ => format!(

@@ -37,9 +37,9 @@ impl AuditOutput {
         let is_socket = |path: &str| !path.is_empty() && !path.starts_with("//");
         let unsupported = || {
             format!(
-                "--audit-log-output {text:?} is not supported; write one of stdout, systemd/journal, \
-                 syslog, syslog-rfc5424, the last three with an optional :SOCKET, or the path of a \
-                 file, such as ./audit.log"
+                "--audit-log-output {text:?} is not supported; write one of stdout, \
+                 systemd/journal, syslog, syslog-rfc5424, or a file path such as ./audit.log; \
+                 the journal and syslog outputs accept a :SOCKET suffix"
             )
         };
         if text.contains(',') {

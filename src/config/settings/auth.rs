@@ -84,7 +84,7 @@ pub(crate) fn token(text: &str) -> Result<Token, String> {
         "simple" => Ok(Token::Simple),
         "" => Ok(Token::Nothing),
         "jwt" => validate_jwt(jwt).map(Token::Jwt).map_err(invalid),
-        _ => Err(invalid(format!("expected simple, jwt or nothing, got {kind:?}"))),
+        _ => Err(invalid(format!("expected simple, jwt or an empty value, got {kind:?}"))),
     }
 }
 
@@ -97,7 +97,8 @@ fn validate_jwt(jwt: Jwt) -> Result<Jwt, String> {
     }
     if method == ES512 {
         return Err(
-            "sign-method: ES512 needs the curve P-521, which tokens do not support; use ES384 or EdDSA"
+            "sign-method: ES512 needs the curve P-521, which this server does not support for \
+             JWT tokens; use ES384 or EdDSA"
                 .to_owned(),
         );
     }
@@ -164,7 +165,7 @@ mod tests {
     #[test]
     fn invalid_options_get_a_one_line_error() {
         for (text, reason) in [
-            ("bogus", "expected simple, jwt or nothing, got \"bogus\""),
+            ("bogus", "expected simple, jwt or an empty value, got \"bogus\""),
             ("jwt,priv-key=a,sign-method", "expected name=value, got \"sign-method\""),
             ("jwt,priv-key=a=b,sign-method=RS256", "expected name=value, got \"priv-key=a=b\""),
             ("jwt,priv-key=a,priv-key=b", "priv-key is given twice"),

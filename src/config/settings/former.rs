@@ -81,7 +81,7 @@ pub(crate) fn warnings(stack: &Stack, directory: Option<&Path>) -> Vec<String> {
         if !old.is_empty() && old != new && !is_included() {
             warnings.push(format!(
                 "only the CAs of --{} are trusted, but etcd 3.3 also trusted the CAs in {old}: \
-                 append that file to {new}",
+                 to keep trusting those CAs, append {old} to {new}",
                 successor.name
             ));
         }

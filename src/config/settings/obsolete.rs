@@ -8,7 +8,7 @@ pub(super) const V2_IN_V3: &str = "v2 keys are always stored in the v3 keyspace"
 const OWN_SPACE: &str = "the storage engine manages its own space and files";
 const PINGS: &str = "dead peer connections are detected by pings";
 const NO_PROXY_TIMEOUTS: &str =
-    "a proxy fails over to another member at once, and only the client sets a request's timeout";
+    "a proxy fails over to another member immediately, and applies no request timeout of its own";
 const UINT: Kind = Kind::Uint(64);
 
 pub(super) const SETTINGS: &[Setting] = &[

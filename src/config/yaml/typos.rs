@@ -39,7 +39,8 @@ impl Scalar<'_> {
     fn odd_character(&self) -> Option<String> {
         if let Some(name) = invisible::find(self.line).and(invisible::find(self.value)) {
             return Some(format!(
-                "the text contains {name}: type it again, or write it as \"\\uXXXX\""
+                "the text contains {name}: retype the text without that character, or escape the \
+                 character as \"\\uXXXX\""
             ));
         }
         let name = invisible::punctuation(self.value).filter(|_| self.is_plain)?;

@@ -242,8 +242,8 @@ impl HistoryGuard {
         }
         let advice = self.0.member.replacement_advice();
         self.lose(format!(
-            "member {member} has lost data: member {witness} remembers it with a different data \
-             directory. If --data-dir is wrong, correct it. {advice}"
+            "member {member} has lost data: member {witness} has a different data directory on \
+             record for that member. If --data-dir is wrong, correct it. {advice}"
         ));
     }
 
@@ -366,10 +366,11 @@ impl HistoryGuard {
             self.0.quiet.log(|_| {
                 tracing::error!(
                     "remote-peer-id" = %by,
-                    "`etcd recover` or --force-new-cluster on a peer has removed this member, \
-                     whose store may have writes that the peer lacks; keep this data directory, \
-                     or save it with `etcdutl snapshot save`, until you know that those writes \
-                     are not needed, even if the log says that the directory must be removed"
+                    "`etcd recover` or --force-new-cluster on a peer has removed this member \
+                     from the cluster. This member may have writes that the peer lacks: keep \
+                     this data directory, or save it with `etcdutl snapshot save`, until you \
+                     know that those writes are not needed, even if the log says that the \
+                     directory must be removed"
                 );
             });
         }
@@ -389,11 +390,11 @@ impl HistoryGuard {
                 "remote-peer-id" = %peer,
                 reason,
                 hidden,
-                "a peer has another history (a different cluster lineage), so the peer and this \
-                 member reject each other: one of the two was bootstrapped, restored, converted \
-                 or started with --force-new-cluster separately; find out which member has the \
-                 right data, and run `etcd rejoin` on the other member, or add that member again \
-                 with an empty data directory"
+                "a peer has another history (its data comes from a different cluster), so the \
+                 peer and this member reject each other: one of the two was bootstrapped, \
+                 restored, converted or started with --force-new-cluster separately; find out \
+                 which member has the right data, and run `etcd rejoin` on the other member, or \
+                 add that member again with an empty data directory"
             );
         });
     }
@@ -449,8 +450,8 @@ fn record_at_start(
 fn log_if_named(before: History, record: &HistoryRecord) {
     if let Some(id) = record.lineage.history.id().filter(|id| before.id() != Some(*id)) {
         let origin = record.origin.as_ref().map(ToString::to_string);
-        tracing::info!("history-id" = %id, origin, "recorded this member's lineage ID, which distinguishes its cluster from a restored \
-             or recreated cluster");
+        tracing::info!("history-id" = %id, origin, "recorded the ID that distinguishes this \
+            member's cluster from a restored or recreated cluster");
     }
 }
 

@@ -175,7 +175,7 @@ impl PeerClient {
         }
         let Some(held) = self.network.shared.retention.hold(transfer.promised) else {
             return Err(self.unreachable(
-                "log entries that follow the snapshot to be sent are already purged",
+                "cannot send the snapshot: the log entries that follow it are already purged",
             ));
         };
         let bytes = self.network.reader.sizes().in_use;

@@ -22,7 +22,7 @@ pub(crate) enum Malformed {
     Record(#[source] io::Error),
     #[error("a peer message has an invalid {0}: {1}")]
     OutOfRange(&'static str, u64),
-    #[error("message from a member has entry {got} where {expected} should follow")]
+    #[error("a peer message has log entries out of sequence: expected entry {expected}, got {got}")]
     Gap { expected: u64, got: u64 },
 }
 

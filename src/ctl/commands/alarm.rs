@@ -42,8 +42,8 @@ async fn list(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fail
 
 pub(super) static DISARM: Command = Command {
     run: Some(|_, parsed, environment| block_on(disarm(parsed, environment))),
-    description: "Before you disarm a NOSPACE alarm, free some space. Otherwise the alarm is \
-         raised again.",
+    description: "Before you disarm a NOSPACE alarm, bring the database size below its quota. \
+        Otherwise the alarm is raised again.",
     example: "alarm disarm",
     ..command("alarm disarm", "[flags]", "Disarms all alarms")
 };

@@ -24,8 +24,9 @@ flags! { FLAGS + [CLUSTER, KEY];
 pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(defrag(parsed, environment))),
-    description: "Returns the space of deleted data to the file system, one member after the other. A\n\
-                  member of the Go etcd serves no requests meanwhile.",
+    description: "Returns the space of deleted data to the file system, one member after the\n\
+                  other. A member of the Go etcd serves no requests while it is being\n\
+                  defragmented.",
     example: "defrag --cluster",
     ..command("defrag", "[flags]", "Defragments the storage of the members at --endpoints")
 };

@@ -209,7 +209,7 @@ fn what_cannot_be_signed_with_does_not_start() {
     keys(dir.path(), &rcgen::PKCS_ECDSA_P256_SHA256);
     let bogus = "--auth-token=bogus".to_owned();
     for (flag, words) in [
-        (bogus, "expected simple, jwt or nothing, got \\\"bogus\\\""),
+        (bogus, "expected simple, jwt or an empty value, got \\\"bogus\\\""),
         (option(dir.path(), "ES512", BOTH), "ES512 needs the curve P-521"),
         (option(dir.path(), "RS256", BOTH), "jwt.key: expected an RSA key"),
         (option(dir.path(), "RS256", &[]), "RS256 needs a key file"),

@@ -215,9 +215,10 @@ fn doctor_does_not_count_the_backup_of_a_cluster_with_other_cas() {
         command.args(["--endpoints", &url(at.at.0)]).args(at.certs.client_flags("admin"));
         CommandOutput::run(&mut command)
     };
-    for (source, dir, expected) in
-        [(&other, "other", "is from a cluster with other CAs"), (&own, "own", "own (the last is")]
-    {
+    for (source, dir, expected) in [
+        (&other, "other", "is from a cluster that uses different CAs"),
+        (&own, "own", "own (the last is"),
+    ] {
         etcdctl(source, &format!("snapshot backup {dir} --max-disk-percent=0")).good();
         eventually("doctor's verdict on the backup", || {
             let report = etcdctl(&own, &format!("doctor -w=json --backup-dir={dir}")).stdout;

@@ -241,5 +241,5 @@ fn the_settings_of_the_backups_are_taken_over_and_compared() {
     second.certs.home.write("backup.conf", "");
     doctor_says(&first, &["WARNING backups-differ", "unset on m2"]);
     fs::remove_file(second.certs.home.path("backup.conf")).unwrap();
-    doctor_says(&first, &["the backup settings of m2: the member does not report them"]);
+    doctor_says(&first, &["the backup settings of m2: the member does not report these settings"]);
 }

@@ -147,7 +147,7 @@ fn passwords_follow_their_directory_and_equal_ones_are_not_set_again() {
     assert!(!edited.stdout.contains("Password of user bob"), "{edited:?}");
     assert!(caller("alice:three ").may("get app/a") && caller("bob:kept\r").may("get app/a"));
     set("carol", "c");
-    assert!(caller("root:two").run(&apply).stderr.contains("is named after to `users`"));
+    assert!(caller("root:two").run(&apply).stderr.contains("listed under `users`"));
 }
 
 #[test]

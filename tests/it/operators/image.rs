@@ -101,7 +101,7 @@ fn the_default_of_the_image_hides_no_store() {
 fn the_image_does_not_guess_between_stores() {
     let cases: [(&[&str], &[&str], &str); 2] = [
         (&["volume/n1.etcd", "volume"], &[], "volume/n1.etcd and volume each hold data"),
-        (&["volume/n2.etcd"], &[], "under another --name in volume/n2.etcd"),
+        (&["volume/n2.etcd"], &[], "with another --name in volume/n2.etcd"),
     ];
     for (stores, flags, expected) in cases {
         let error = chosen(stores, flags).unwrap_err();

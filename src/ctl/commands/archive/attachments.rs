@@ -14,10 +14,11 @@ pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     arguments: Arguments::None,
     run: Some(|_, parsed, environment| offline(environment, run(parsed))),
-    description: "Prints the CA certificates, revocations, shared server names and settings that \
-                  the archive\nholds for `etcd recover`, as JSON, or {} if it holds none. The \
-                  command prints the newest\nversion in the archive, or in --timeline. The \
-                  output includes no private key.",
+    description: "Prints the CA certificates, revocations, host names common to all server\n\
+                  certificates, and cluster settings that the archive holds for `etcd recover`.\n\
+                  The output is JSON, and is {} if the archive holds none of these. The command\n\
+                  prints the newest version in the archive, or in --timeline. The output includes\n\
+                  no private key.",
     example: "archive attachments --archive /backup/etcd",
     ..command(
         "archive attachments",

@@ -14,16 +14,18 @@ use etcd_cli::command::{Arguments, Command};
 
 flags! { FLAGS + [ARCHIVE, ENCRYPT_TO, KEEP_FOR, KEEP_SNAPSHOTS];
     CLUSTER_ID: String = "cluster-id", "assign the archive to the cluster with this hexadecimal ID";
-    NO_ENCRYPTION: bool = "no-encryption", "let agents without --encrypt-to write to an encrypted archive";
+    NO_ENCRYPTION: bool = "no-encryption", "stop requiring encryption, so that agents without \
+        --encrypt-to can write plaintext";
 }
 
 pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     arguments: Arguments::None,
     run: Some(|_, parsed, environment| offline(environment, configure(parsed))),
-    description: "An archive stores settings for encryption, retention and its cluster, which every agent and\n\
-                  command obeys. This command applies the given flags and prints the settings. An agent that starts\n\
-                  with --keep-for or --keep-snapshots overwrites the stored values. An agent that starts with\n\
+    description: "An archive stores its encryption settings, retention settings and cluster ID.\n\
+                  Every agent and command obeys these settings. This command applies the given\n\
+                  flags and prints the settings. An agent that starts with --keep-for or\n\
+                  --keep-snapshots overwrites the stored values. An agent that starts with\n\
                   --encrypt-to turns encryption back on after --no-encryption.",
     example: "archive configure --archive /backup/etcd --keep-for 90d",
     ..command("archive configure", "[flags]", "Shows or changes an archive's settings")
@@ -64,7 +66,7 @@ async fn configure(parsed: &Parsed) -> Result<(), Failure> {
     if is_plain && let Ok(Some(Heartbeat { agent, released: false, .. })) = store.heartbeat().await
     {
         eprintln!(
-            "warning: the archive agent {agent:?} has not stopped; if that agent has \
+            "warning: the archive agent {agent:?} may still be running; if that agent has \
              --encrypt-to set, it will turn encryption on again"
         );
     }

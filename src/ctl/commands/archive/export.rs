@@ -20,9 +20,10 @@ flags! { FLAGS + [ARCHIVE, TO_REVISION, TO_TIME, TIMELINE, IDENTITY, SCRATCH_DIR
 pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| offline(environment, run(parsed))),
-    description: "Writes a new snapshot file with the history up to --to-revision or --to-time, or else up to the\n\
-                  newest change. `etcdutl snapshot restore` reads the file, in the Go etcd too. The file is not\n\
-                  encrypted. --scratch-dir needs room for a snapshot and a data directory.",
+    description: "Writes a new snapshot file with the history up to --to-revision or --to-time\n\
+                  (by default, up to the newest change). `etcdutl snapshot restore` reads the\n\
+                  file, in the Go etcd too. The file is not encrypted. --scratch-dir needs room\n\
+                  for a snapshot and a data directory.",
     example: "archive export before.db --archive /backup/etcd --to-time '10m ago'",
     ..command(
         "archive export",

@@ -23,14 +23,14 @@ pub(crate) const ARCHIVE: Flag<String> =
     Flag::new("archive", "the archive: a directory, or s3://BUCKET/PREFIX");
 pub(crate) const SCRATCH_DIR: Flag<String> = Flag::new(
     "scratch-dir",
-    "temporary directory with space for a snapshot; $TMPDIR or /var/tmp if empty",
+    "temporary directory with space for a snapshot; defaults to $TMPDIR or /var/tmp",
 );
 pub(crate) const TO_REVISION: Flag<i64> = Flag::new("to-revision", "the revision to go back to");
 pub(crate) const TO_TIME: Flag<String> =
     Flag::new("to-time", "the time to go back to: '2026-12-26 14:05', RFC 3339 or '10m ago'");
 pub(crate) const TIMELINE: Flag<String> = Flag::new(
     "timeline",
-    "timeline (unbroken run of changes) to read: a name from `archive list`, or its prefix",
+    "timeline (unbroken run of changes) to read: a full or abbreviated name from `archive list`",
 );
 pub(crate) const KEEP_FOR: Flag<String> = Flag::new(
     "keep-for",

@@ -123,7 +123,7 @@ fn simple(change: &Change<'_>) -> String {
     line.extend((kind == EventType::Put).then(|| format!(", {} bytes", kv.value.len())));
     line.extend((kv.lease != 0).then(|| format!(", lease {}", hex_id(kv.lease))));
     line + if change.is_late {
-        " (this change was made at an unknown earlier time)\n"
+        " (archived late: the change was made before the time shown)\n"
     } else {
         "\n"
     }

@@ -20,8 +20,9 @@ flags! { FLAGS;
 pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, _| keygen(parsed)),
-    description: "Writes a private key in the age format to a new file, and prints its public key for --encrypt-to.\n\
-                  Keep the file away from the cluster, and keep a copy: without it nothing can be restored.",
+    description: "Writes a private key in the age format to a new file, and prints its public key\n\
+                  for --encrypt-to. Keep the file away from the cluster, and keep a copy:\n\
+                  encrypted backups cannot be restored without the private key.",
     example: "archive keygen archive.key",
     ..command("archive keygen", "<filename> [flags]", "Creates a key pair to encrypt backups with")
 };

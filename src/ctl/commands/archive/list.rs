@@ -116,7 +116,7 @@ fn summary(Listed { catalog, settings }: &Listed) -> String {
     {
         out += &format!(
             "The cluster was restored or replaced after timeline {id} (an unbroken run of \
-             archived changes). That part of the archive is kept until you run `etcdctl \
+             archived changes). The timeline is kept until you run `etcdctl \
              archive prune --timeline {id}`\n",
             id = timeline.id
         );

@@ -13,18 +13,19 @@ use etcd_cli::command::{Arguments, Command};
 
 flags! { FLAGS + [ARCHIVE, KEEP_FOR, KEEP_SNAPSHOTS];
     DRY_RUN: bool = "dry-run", "count what would be deleted, and delete nothing";
-    TIMELINE: String = "timeline", "also delete this timeline (unbroken run of changes): a name from `archive \
-         list`, or its prefix";
+    TIMELINE: String = "timeline", "also delete this timeline (unbroken run of changes): a full \
+        or abbreviated name from `archive list`";
 }
 
 pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     arguments: Arguments::None,
     run: Some(|_, parsed, environment| offline(environment, prune(parsed))),
-    description: "Deletes the snapshots and changes that the retention no longer needs, as `archive run` does by\n\
-                  itself. You can run the command while the agent is running, and interrupt it at any point.\n\
-                  --keep-for and --keep-snapshots apply to this run only; `archive configure` changes the archive's\n\
-                  settings.",
+    description: "Deletes the snapshots and changes that have expired under the retention\n\
+                  settings. `archive run` does this automatically. You can run the command while\n\
+                  the agent is running, and interrupt it at any point. --keep-for and\n\
+                  --keep-snapshots apply to this run only; `archive configure` changes the\n\
+                  archive's settings.",
     example: "archive prune --archive /backup/etcd --keep-for 36h --dry-run",
     ..command("archive prune", "[flags]", "Deletes old snapshots and changes")
 };

@@ -28,18 +28,14 @@ pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     arguments: Arguments::None,
     run: Some(|_, parsed, environment| offline(environment, restore(parsed))),
-    description: "Creates the data directory of a member of a new cluster, with the history up \
-                  to --to-revision\n\
-                  or --to-time, or else up to the newest change. For a cluster of several \
-                  members, run the\n\
-                  command once per member, with the same --initial-cluster and the flags that \
-                  the first run\n\
-                  prints.\n\n\
-                  The snapshot is downloaded to the disk of the data directory, unless \
+    description: "Creates the data directory of a member of a new cluster, with the history up to\n\
+                  --to-revision or --to-time (by default, up to the newest change). For a cluster\n\
+                  of several members, run the command once per member, with the same\n\
+                  --initial-cluster and the flags that the first run prints.\n\n\
+                  The snapshot is downloaded to the disk of the data directory, unless\n\
                   --scratch-dir is given.\n\n\
-                  Clients that remember revisions, as Kubernetes does, need --bump-revision \
-                  1000000000\n\
-                  --mark-compacted if anything was written after that moment.",
+                  Clients that remember revisions, as Kubernetes does, need --bump-revision\n\
+                  1000000000 --mark-compacted if anything was written after the restore point.",
     example: "archive restore --archive /backup/etcd --to-time '10m ago' --data-dir /var/lib/etcd",
     ..command(
         "archive restore",

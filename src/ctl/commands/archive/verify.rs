@@ -16,7 +16,8 @@ use etcd_cli::command::{Arguments, Command};
 use etcd_cli::utl::offline::interrupt_flag;
 
 flags! { FLAGS + [ARCHIVE, IDENTITY, TIMELINE, SCRATCH_DIR];
-    MAX_AGE: String = "max-age", "fail if the newest moment that can be restored is older than this, such as 1h";
+    MAX_AGE: String = "max-age", "fail if the latest restore point is older than this duration, \
+        such as 1h";
     SINCE: String = "since",
         "verify only snapshots and changes since this time; the newest snapshot is always verified";
 }
@@ -28,13 +29,10 @@ pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     arguments: Arguments::None,
     run: Some(|_, parsed, environment| offline(environment, verify(parsed))),
-    description: "Reads every object, restores each snapshot with the changes after it, and \
-                  compares the result with\n\
-                  hashes that the cluster reported. The command fails if it finds damage, a gap \
-                  or a hash mismatch,\n\
-                  and prints the newest archived revision. An archive that is no longer updated \
-                  fails only with\n\
-                  --max-age.\n\
+    description: "Reads every object, restores each snapshot with the changes after it, and\n\
+                  compares the result with hashes that the cluster reported. The command fails if\n\
+                  it finds damage, a gap or a hash mismatch, and prints the newest archived\n\
+                  revision. To also check that the archive is up to date, pass --max-age.\n\
                   --scratch-dir needs room for a snapshot and a data directory.",
     example: "archive verify --archive /backup/etcd --identity archive.key",
     ..command("archive verify", "[flags]", "Checks an archive by restoring it")
@@ -70,7 +68,7 @@ async fn verify(parsed: &Parsed) -> Result<(), Failure> {
     let ends = format!("ends at revision {}, {} ({relative})", end.revision, display(end.time));
     if max_age.is_some_and(|max_age| age > max_age || ahead > MAX_SKEW) {
         let text = format!(
-            "the archive is intact, but not within --max-age: the archived history \
+            "the archive is intact, but fails the --max-age check: the archived history \
              {ends}; check that the archive agent is running"
         );
         return Err(Failure::new(ExitKind::Error, text));

@@ -34,15 +34,12 @@ pub(crate) static COMMAND: Command = Command {
     run: Some(|_, parsed, environment| block_on(run(parsed, environment))),
     description: "The file is YAML or JSON, such as\n\
                   {roles: {app: [{prefix: app/, access: readwrite}]}, users: {alice: [app]}}\n\n\
-                  Each role in the file gets exactly the listed permissions, and each user \
-                  exactly the listed\n\
-                  roles. New users log in by certificate, unless --password-dir has their \
-                  password. Users that\n\
-                  were in a previously applied file but are missing from this file are deleted, \
-                  except root, the\n\
-                  caller, and the users of the backups and the issuers. After an interruption, \
-                  run the command\n\
-                  again.",
+                  Each role in the file gets exactly the listed permissions, and each user\n\
+                  exactly the listed roles. New users log in by certificate, unless\n\
+                  --password-dir has their password. Users that were in a previously applied file\n\
+                  but are missing from this file are deleted, except root, the caller, and the\n\
+                  users that backup services and certificate issuers log in as. After an\n\
+                  interruption, run the command again.",
     example: "auth apply users.yaml",
     ..command(
         "auth apply",

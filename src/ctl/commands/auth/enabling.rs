@@ -111,7 +111,7 @@ async fn check_access(
     let text = format!(
         "this command could not log in ({}), and has no password for root. A \
          certificate authenticates a user only if the members run with \
-         --client-cert-auth; otherwise pass --user NEW:PASSWORD to create an \
+         --client-cert-auth. If they do not, pass --user NEW:PASSWORD to create an \
          administrator with that name and password",
         describe(&refusal)
     );

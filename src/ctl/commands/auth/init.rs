@@ -14,13 +14,11 @@ use etcd_config::auth_file::AuthFile;
 pub(crate) static COMMAND: Command = Command {
     flags: &[INTERACTIVE.spec],
     run: Some(|_, parsed, environment| block_on(run(parsed, environment))),
-    description: "Adds the user root, gives the caller the role root, and adds the users that \
-                  the backup job, the\n\
-                  archive agent and the certificate issuers log in as. A caller without a \
-                  certificate or --user is\n\
-                  prompted for root's new password.\n\
-                  All other clients need users from then on. A second run adds only what is \
-                  missing.",
+    description: "Adds the user root, gives the caller the role root, and adds the users that the\n\
+                  backup job, the archive agent and the certificate issuers log in as. A caller\n\
+                  without a certificate or --user is prompted for root's new password.\n\
+                  Afterwards, every other client must also log in as an etcd user. A second run\n\
+                  adds only what is missing.",
     example: "auth init",
     ..command("auth init", "[flags]", "Adds the first users, and enables authentication")
 };

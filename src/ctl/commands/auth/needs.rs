@@ -77,8 +77,9 @@ pub(super) async fn find(
         match login_of(&service, environment) {
             Some((user, password)) => needs.push(Need { user, password, role, client: unit }),
             None => eprintln!(
-                "warning: found no login for {unit}, which needs a user with the role {role}: set \
-                 ETCDCTL_USER=NAME:PASSWORD in its EnvironmentFile, and run `etcdctl auth init` as root"
+                "warning: found no login for {unit}, which needs a user with the role {role}: \
+                 set ETCDCTL_USER=NAME:PASSWORD in its EnvironmentFile, and run `etcdctl auth \
+                 init` as root on this machine"
             ),
         }
     }

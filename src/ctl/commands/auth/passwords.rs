@@ -34,8 +34,8 @@ pub(super) fn read(dir: &Path, wanted: &AuthFile) -> Result<Passwords, Failure> 
         if user != ROOT && !wanted.users.contains_key(&user) {
             return Err(refused(
                 &path,
-                "there is no such user; add the user that this password file is named after \
-                 to `users` in the file that you apply",
+                "there is no such user; a password file must be named after a user listed under \
+                 `users` in the file that you apply",
             ));
         }
         let password =

@@ -55,9 +55,9 @@ impl Task {
         };
         let has_root = self.before.users.contains_key(ROOT) || self.passwords.contains_key(ROOT);
         if !has_root && caller.as_ref().is_none_or(|caller| is_taken(&caller)) {
-            let text = "nothing was changed, because there is no user root, and you would be \
-                        left without administrator access. Add root with a password first: \
-                        etcdctl user add root";
+            let text = "nothing was changed, because the user root does not exist, and you would \
+                be left without administrator access. Add root with a password first: etcdctl \
+                user add root";
             return Err(Failure::new(ExitKind::Error, text));
         }
         let mut plan = Plan::default();
@@ -71,15 +71,15 @@ impl Task {
         self.list_user_changes(&mut plan);
         for Need { user, role, client, .. } in self.working().filter(is_taken) {
             let cause = format!(
-                "{client} logs in as {user} and needs the role {role}, which the file does not give \
-                 that user. Give {user} that role in the file, or leave {user} out."
+                "{client} logs in as {user} and needs the role {role}, but the file does not \
+                 grant that role. Give {user} that role in the file, or leave {user} out."
             );
             plan.harm(Harm::Access, cause);
         }
         let is_unknown = caller.is_none() && self.before.is_enabled;
         for user in self.demoted().filter(|_| is_unknown) {
             let cause = format!(
-                "{user} loses the role root, and may be the user that you are logged in as. \
+                "{user} would lose the role root, and may be the user that you are logged in as. \
                  Log in with --user or a certificate, so that etcdctl can tell which user \
                  you are."
             );

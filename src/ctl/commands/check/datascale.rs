@@ -21,7 +21,7 @@ flags! { FLAGS + [AUTO_COMPACT, AUTO_DEFRAG, LOAD];
 pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(datascale(parsed, environment))),
-    description: "Writes many keys, removes them again and reports by how much the server's \
+    description: "Writes many keys, removes them again and reports how much the server's \
                   memory grew:\n\
                   10000 pairs of 1 kB with --load=s, 100000 with m, 1 million with l, 3 million \
                   with xl.\n\

@@ -8,7 +8,7 @@ const NAME: &str = "process_resident_memory_bytes ";
 pub(crate) async fn memory(client: &Client) -> Result<u64, Failure> {
     let endpoint = client.endpoints().first().map_or("", |endpoint| endpoint.text.as_str());
     let to_failure = |why: String| {
-        let text = format!("cannot read the memory of {endpoint} from its /metrics: {why}");
+        let text = format!("cannot read the memory usage of {endpoint} from its /metrics: {why}");
         Failure::new(ExitKind::Error, text)
     };
     let text = client.page("/metrics").await.map_err(to_failure)?;

@@ -21,8 +21,8 @@ pub(super) fn check(facts: &Facts, needs_repair: bool, tolerance: &Tolerance, re
         match presence(survey, member) {
             Presence::Silent if survey.pods.is_none() && facts.handshakes.explains(member) => {}
             Presence::Silent if needs_repair && survey.is_own(member) => {
-                let text = "This member belongs to the local machine. The other findings in this \
-                     report say how to repair the member.";
+                let text = "This member is installed on the machine where you ran `etcdctl \
+                    doctor`. The other findings in this report say how to repair the member.";
                 report.add(down(survey, member, severity).advice(text));
             }
             Presence::Silent => {
@@ -34,8 +34,7 @@ pub(super) fn check(facts: &Facts, needs_repair: bool, tolerance: &Tolerance, re
                 let why = attempts(survey, member).join("; ");
                 let why = if why.is_empty() { "the member has no client URL yet" } else { &why };
                 report.unchecked(format!(
-                    "the member {name}: the other members can reach this member, but etcdctl \
-                     cannot: {why}"
+                    "the member {name}: its peers can reach it, but etcdctl cannot: {why}"
                 ));
                 report.is_incomplete = true;
             }
@@ -128,8 +127,8 @@ fn with_return(survey: &Survey, finding: Finding, member: &Member, has_quorum: b
     let finding = with_token(survey, finding, "If the machine is lost", &member.name, &on);
     if member.is_learner {
         finding.advice(
-            "If the member is a standby (a permanent learner), create the join token with \
-             --standby.",
+            "If the member should remain a learner permanently, add --standby when you create \
+             its join token.",
         )
     } else {
         finding
@@ -161,7 +160,7 @@ fn foreign(survey: &Survey, member: &Member, severity: Severity) -> Finding {
     } else {
         let text = format!(
             "If the other members have the right data, rejoin on {machine} to replace \
-             this member's data with theirs:"
+             this member's data with a copy from the cluster:"
         );
         finding.advise(text, &Advice::Rejoin, &survey.installation_of(member))
     }

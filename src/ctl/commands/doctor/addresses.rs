@@ -30,11 +30,12 @@ fn moved(survey: &Survey, member: &Member) -> Option<Finding> {
     );
     let finding = Finding::new(Severity::Warning, "member-moved", summary)
         .evidence([format!(
-            "the member is running at {configured}, and the listed URL {listed} accepts no \
-             connection"
+            "the member is running at {configured}, but its URL in the member list, {listed}, \
+             accepts no connection"
         )])
         .advise(
-            "If this server is a clone, stop it permanently. Then, on the original machine:",
+            "If this server is a clone, stop it permanently. Then run this on the member's \
+             original machine:",
             &Advice::Rejoin,
             &survey.elsewhere(),
         );

@@ -8,9 +8,9 @@ use etcd_archive::names::{Heartbeat, Time, UNCHECKED};
 /// Allows for a takeover or a restart, and for clocks that differ.
 const MAX_OVERDUE: Duration = Duration::from_secs(60);
 
-pub(super) const FIRST_STEP: &str = "First read the archive agent's /health and its log, which \
-    report causes such as a full archive. Do not restart a running agent: the changes that it \
-    has not uploaded would be lost. The agent catches up once you fix the cause.";
+pub(super) const FIRST_STEP: &str = "First look for the cause, such as a full archive, in the \
+    archive agent's log and /health endpoint. Do not restart a running agent: the changes that \
+    it has not uploaded would be lost. The agent catches up once you fix the cause.";
 
 /// Why new changes are not being archived. Silence counts only if an agent `is_expected` to run.
 pub(super) fn problems(heartbeat: &Heartbeat, is_expected: bool, now: Time) -> Vec<String> {
@@ -19,8 +19,8 @@ pub(super) fn problems(heartbeat: &Heartbeat, is_expected: bool, now: Time) -> V
     let overdue = expires.map(|expires| now.since(expires)).unwrap_or_default();
     if is_expected && overdue > MAX_OVERDUE {
         problems.push(format!(
-            "no agent has written a heartbeat for over {}: the last one, {agent:?}, has stopped, \
-             cannot write to the archive, or cannot reach the cluster",
+            "no agent has written a heartbeat for over {}: the last active agent, {agent:?}, has \
+             stopped, cannot write to the archive, or cannot reach the cluster",
             display_length(overdue)
         ));
     }

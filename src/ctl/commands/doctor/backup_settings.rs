@@ -33,7 +33,7 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
     }
     for seen in silent {
         report.unchecked(format!(
-            "the backup settings of {}: the member does not report them",
+            "the backup settings of {}: the member does not report these settings",
             seen.name
         ));
     }

@@ -250,9 +250,7 @@ async fn snapshots(
         match verified {
             Some(Ok(false)) => {}
             Some(Ok(true)) => {
-                found
-                    .damage
-                    .push(format!("{name} is from a cluster with other CAs than this cluster's"));
+                found.damage.push(format!("{name} is from a cluster that uses different CAs"));
                 continue;
             }
             None | Some(Err(BackupError::Open { .. })) => {
@@ -396,7 +394,7 @@ fn outdated(facts: &Facts, source: &Source, found: &Inventory) -> Option<Finding
     let summary = if examination.has_backup_failed {
         "The last run of etcd-backup.service has failed."
     } else if is_restored_since {
-        "The cluster was recovered or restored after its last backup."
+        "The cluster has not been backed up since it was recovered or restored."
     } else {
         return None;
     };
@@ -432,7 +430,7 @@ fn missing_key(survey: &Survey, directory: &str, found: &Inventory) -> Finding {
     }
     finding
         .advise(
-            "Create a backup key. Then move backup.identity, which you need \
+            "Create a backup key. Then move the private key file backup.identity, which you need \
                 for a restore, to another machine:",
             &Advice::EncryptBackups,
             &survey.here(),
@@ -486,7 +484,7 @@ fn judge(survey: &Survey, source: &Source, found: &Inventory, report: &mut Repor
     };
     let evidence = newest.map_or_else(
         || "no restorable backup was found".to_owned(),
-        |(age, what)| format!("the newest restorable backup is {what}, from {age} ago"),
+        |(age, what)| format!("the newest restorable backup is {what} ({age} old)"),
     );
     let finding = Finding::new(Severity::Warning, "backup", summary)
         .evidence(found.agent_problems.iter().chain(&found.damage).cloned().chain([evidence]));

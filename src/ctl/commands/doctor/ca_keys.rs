@@ -55,8 +55,8 @@ pub(super) fn check(keys: Option<&Result<CaKeys, String>>, survey: &Survey, repo
         ));
     }
     let finish = RotationStep::Finish;
-    let repeat = "Unless the CA rotation is still running, repeat the command on the \
-        machine where you started it:";
+    let repeat = "If the CA rotation was interrupted, run this command on the machine where you \
+        started the rotation:";
     let (text, step) = match keys.phase {
         Phase::Settled => return,
         Phase::Trusting => (repeat, RotationStep::Start),
@@ -90,8 +90,8 @@ fn sole_issuer(survey: &Survey) -> Option<Finding> {
                 .iter()
                 .map(|url| format!("the only certificate issuer known to the members is {url}")),
         );
-        let text = "To add a second issuer, create a token on the issuer's machine, with \
-            the NAME of another member:"
+        let text = "To add a second issuer, create a token on the current issuer's machine. \
+            Replace NAME with the member that will run the second issuer:"
             .to_owned();
         create_token(survey, finding, text, "NAME", true).advise(
             "Then, on that member's machine:",

@@ -51,7 +51,8 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
             .evidence([format!("the clock was compared with {}", right.join(", "))]);
         report.add(match survey.pods {
             Some(_) => finding.advice(
-                "A wrong clock can make certificate checks fail. Correct the clock of that node.",
+                "A wrong clock can make certificate checks fail. Correct the clock of the pod's \
+                 Kubernetes node.",
             ),
             None => finding.advise(
                 "A wrong clock can make certificate checks fail. Correct the \

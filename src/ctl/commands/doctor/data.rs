@@ -81,15 +81,15 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
 fn without_majority(survey: &Survey, finding: Finding) -> Finding {
     if survey.pods.is_some() || survey.has_go_members() {
         return finding.advice(
-            "No majority of the members has the same data. Restore the snapshot \
+            "The members' data differs, and no version is held by a majority. Restore the snapshot \
             that has the right data.",
         );
     }
     let on = survey.elsewhere();
     finding
         .advise(
-            "No majority of the members has the same data. Recover the cluster on \
-            the member with the right data:",
+            "The members' data differs, and no version is held by a majority. Recover the \
+             cluster on the member with the right data:",
             &Advice::Recover,
             &on,
         )

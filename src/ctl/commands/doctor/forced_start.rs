@@ -7,8 +7,8 @@ use super::survey::{Seen, Survey};
 use etcd_cli::checklist::{Finding, Severity};
 use etcd_installation::{Advice, Installation};
 
-const EFFECT: &str = "removes the other members from the cluster, unless they have a quorum \
-     without this member";
+const EFFECT: &str = "removes the other members from the cluster, unless those members have a \
+    quorum without this member";
 
 pub(super) fn check(service: Option<&LocalService>, survey: &Survey, report: &mut Report) {
     let forced = service.filter(|it| it.config.as_ref().is_some_and(|it| it.cluster.force_new));

@@ -49,7 +49,7 @@ pub(super) fn check(holdings: Result<Holdings, String>, facts: &Facts, report: &
     report.checked(format!("{SUBJECT} (that have polled this issuer)"));
     for name in &holdings.exposed_to {
         let summary = format!(
-            "{name} has left the cluster with the CA keys, and can still sign any \
+            "{name} has left the cluster but still has the CA keys, so it can sign any \
                  certificate."
         );
         report.add(Finding::new(Severity::Warning, "ca-exposed", summary).advise(
@@ -76,8 +76,8 @@ pub(super) fn check(holdings: Result<Holdings, String>, facts: &Facts, report: &
         let member = member_name(&absent, &held).unwrap_or(name);
         if let Some(Member { id, .. }) = unstarted_at(members, &held) {
             report.unchecked(format!(
-                "whether {member} has rejoined the cluster: member {id:x}, which has the \
-                 same address, has not started yet"
+                "whether {member} has rejoined the cluster: member {id:x} was added at that \
+                 machine's address, but has not started yet"
             ));
             continue;
         }
@@ -115,8 +115,8 @@ fn check_predecessors(holdings: &Holdings, facts: &Facts, now: i64, report: &mut
         let mut evidence = describe_valid(&held, now);
         if !target.unrecorded.is_empty() && holdings.may_have_unrecorded(name) {
             evidence.push(
-                "the machine may hold certificates from the former CAs; the list of \
-                 certificates that those CAs issued was lost"
+                "the machine may hold certificates from the cluster's previous CAs, whose record \
+                 of issued certificates was lost"
                     .to_owned(),
             );
         }
@@ -126,9 +126,9 @@ fn check_predecessors(holdings: &Holdings, facts: &Facts, now: i64, report: &mut
                 continue;
             }
             let summary = format!(
-                "The machine that previously ran {name} also held the keys of \
-                    other clients' certificates. These certificates stay valid, \
-                    because they may be in use elsewhere."
+                "The machine that previously ran {name} also held the private keys of client \
+                 certificates that were not issued to that member. These certificates stay \
+                 valid, because they may be in use elsewhere."
             );
             Finding::new(Severity::Note, "former-member", summary)
                 .evidence(describe_valid(&left, now))
@@ -144,7 +144,7 @@ fn check_predecessors(holdings: &Holdings, facts: &Facts, now: i64, report: &mut
             finding = finding.advise(
                 "While the replacement machine is up, run this command here. \
                     It revokes only the old machine's certificates, and says how \
-                    to revoke any others:",
+                    to revoke any other certificates:",
                 &Advice::Leave { member: name.clone() },
                 &facts.survey.for_certificates(),
             );

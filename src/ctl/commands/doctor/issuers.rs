@@ -61,7 +61,7 @@ pub(super) fn with_token(
     let text = format!("{condition}, create a token on a machine that runs a certificate issuer:");
     let finding = create_token(survey, finding, text, name, can_issue);
     finding.advise(
-        format!("Then, on the machine that will run {name}:"),
+        format!("Then run this on the machine that will run {name}:"),
         &Advice::RejoinWithToken,
         on,
     )
@@ -168,7 +168,7 @@ fn stopped(survey: &Survey, machine: &str, outage: Outage, is_any_up: bool) -> F
         )
         .advice(
             "If the issuer is already running, open its port in the firewall. \
-                If its machine has just left the cluster, this warning clears \
+                If the issuer's machine has just left the cluster, this warning clears \
                 within a minute.",
         );
     if is_any_up {

@@ -262,7 +262,8 @@ async fn a_damaged_history_file_is_named_at_every_start() {
         cluster.launch(2);
         assert_eq!(cluster.members[2].wait_end().code(), Some(1));
         let said = cluster.members[2].output();
-        let fatal = said.iter().rfind(|line| line.contains("no longer recognise the store"));
+        let fatal =
+            said.iter().rfind(|line| line.contains("the other members no longer recognise"));
         assert!(fatal.is_some_and(|line| line.contains("member/history")), "{said:#?}");
     }
 }

@@ -149,7 +149,7 @@ async fn a_forced_start_that_may_be_a_copy_or_the_original_is_refused_and_its_ad
 async fn members_that_were_down_during_a_forced_start_keep_their_stores_and_say_why() {
     // A standing says that there is a quorum only if a read succeeds within the election timeout.
     let mut cluster = Cluster::start(Plan::of(3).paced(100, 3_000)).await;
-    (0..3).for_each(|member| logs(&cluster, member, "recorded this member's lineage ID"));
+    (0..3).for_each(|member| logs(&cluster, member, "recorded the ID that distinguishes"));
     (0..3).for_each(|member| cluster.stop(member));
     cluster.launch_with(0, &["--force-new-cluster"]);
     cluster.wait_ready(0).await;

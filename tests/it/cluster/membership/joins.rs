@@ -13,7 +13,7 @@ use crate::support::session;
 #[track_caller]
 fn has_no_verdict(cluster: &Cluster, member: usize) {
     has_not_logged(cluster, member, "has lost data");
-    has_not_logged(cluster, member, "different cluster lineage");
+    has_not_logged(cluster, member, "comes from a different cluster");
     has_not_logged(cluster, member, "bootstrapped or restored separately");
 }
 

@@ -11,6 +11,6 @@ fn a_member_reports_that_it_was_started_with_force() {
         let report = Operator::new(&server.url(), &[]).loses(&[]);
         let found = finding(&report, "force-new-cluster", "default was started with");
         assert_eq!(found.is_some(), is_forced, "{report}");
-        assert_eq!(report.to_string().contains("unless they have a quorum"), is_forced);
+        assert_eq!(report.to_string().contains("unless those members have a quorum"), is_forced);
     }
 }

@@ -164,7 +164,7 @@ async fn a_member_that_cannot_be_checked_and_one_that_is_corrupt() {
             && report["members_may_fail"].is_null()
             && report["not_checked"]
                 .to_string()
-                .contains("m1: the other members can reach this member, but etcdctl cannot")
+                .contains("m1: its peers can reach it, but etcdctl cannot")
     });
     let endpoints = [0, 1].map(|member| cluster.members[member].client_url());
     operator.set("ETCDCTL_ENDPOINTS", &endpoints.join(","));

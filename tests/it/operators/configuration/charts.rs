@@ -47,7 +47,7 @@ async fn a_member_with_data_starts_with_a_malformed_initial_cluster() {
     cluster.wait_ready(member).await;
     assert_eq!(cluster.id(member).await, id);
     let log = cluster.members[member].output().join("\n");
-    assert!(log.contains("would stop this member from starting"), "{log}");
+    assert!(log.contains("startup would fail if the data directory"), "{log}");
 }
 
 #[test]

@@ -15,7 +15,7 @@ fn ignored_keys_are_warnings_for_a_server_and_errors_for_the_check() {
     for (text, warning) in [
         ("nmae: x", "etcd.yml:1: unknown key nmae; did you mean name?"),
         ("raft-read-timeout: 5s", "cannot be set in the file"),
-        ("name: a\nname: b", "etcd.yml:1: name is given twice; line 2 is used"),
+        ("name: a\nname: b", "etcd.yml:1: name is given twice; the value on line 2 is used"),
         ("name: a\n---\nname: b", "etcd.yml:3: only the first YAML document counts"),
         ("peer-transport-security: {peer-client-cert-auth: false}", "unknown key"),
         ("peer-transport-security: {ca-file: /a, trusted-ca-file: /b}", "ca-file"),

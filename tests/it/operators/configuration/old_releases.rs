@@ -52,7 +52,7 @@ fn a_replaced_setting_sets_its_successor() {
         }
     }
     let both = host.etcd(&["config", "show", "--ca-file=/a", "--trusted-ca-file=/b"], &[]);
-    both.assert(0, &["those in /a: append that file to /b"]);
+    both.assert(0, &["the CAs in /a: to keep trusting those CAs, append /a to /b"]);
 }
 
 #[test]
