@@ -33,39 +33,43 @@ use crate::support::wait::within;
 const LINES: [(&str, &str, fn()); 9] = [
     (
         "No certificate, on a port that requires client certificates",
-        "Get etcd to parse a request, or read metrics or health status.",
+        "The attacker cannot get etcd to parse a request, or read metrics or health status.",
         no_certificate,
     ),
     (
         "A client certificate, while authentication is disabled",
-        "Act as a member, or sign certificates.",
+        "The attacker cannot act as a member, or sign certificates.",
         a_client_without_authentication,
     ),
     (
         "A client certificate, while authentication is enabled",
-        "Access keys without permission, read or change other users and roles, or change the membership.",
+        "The attacker cannot access keys without permission, read or change other users and roles, or change the membership.",
         a_client_with_authentication,
     ),
-    ("A stolen client key", "Act as a server or a member.", a_client_key),
+    ("A stolen client key", "The attacker cannot act as a server or a member.", a_client_key),
     (
         "A stolen server key",
-        "Act as a client or a member, or decrypt recorded traffic.",
+        "The attacker cannot act as a client or a member, or decrypt recorded traffic.",
         a_server_key,
     ),
     (
         "A stolen peer key",
-        "Use the key from an address that is not in the certificate.",
+        "The attacker cannot use the key from an address that is not in the certificate.",
         a_member_key,
     ),
-    ("The private key of the client CA", "Issue peer certificates.", the_clients_ca),
+    (
+        "The private key of the client CA",
+        "The attacker cannot issue peer certificates.",
+        the_clients_ca,
+    ),
     (
         "The private key of the peer CA",
-        "Impersonate servers to clients that trust only `client-ca.crt`.",
+        "The attacker cannot impersonate servers to clients that trust only `client-ca.crt`.",
         the_members_ca,
     ),
     (
         "Control of the etcd process",
-        "Read the CA keys or sign certificates, if you use the package.",
+        "The attacker cannot read the CA keys or sign certificates, if you use the package.",
         the_daemon,
     ),
 ];
