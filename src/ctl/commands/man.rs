@@ -106,7 +106,7 @@ fn page(tool: &Tool) -> String {
     out.push_str(".SH EXIT STATUS\n");
     for (code, meaning) in [
         ("0", "success"),
-        ("1", "a request failed, or the command line is invalid"),
+        ("1", "a request failed, or the command line is not recognized"),
         ("2", "no connection, or the user was refused"),
         ("3", "invalid input on standard input"),
         ("4", "the command has no such option or output format"),

@@ -42,7 +42,7 @@ pub(crate) static COMMAND: Command = Command {
     run: Some(|_, parsed, environment| block_on(history(parsed, environment))),
     description: "Prints each put and deletion of a key with its revision and time, oldest \
                   first, including changes\n\
-                  that the cluster has compacted. To get a deleted key back, restore the \
+                  that the cluster has compacted. To get a deleted key back, restore or undo to the \
                   revision before the\n\
                   deletion. With -w json each line has the value too. The command fails if a \
                   part of the archive\n\

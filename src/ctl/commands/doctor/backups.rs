@@ -37,7 +37,7 @@ const MAX_ARCHIVE_AGE: Duration = Duration::from_secs(15 * 60);
 pub(super) const MAX_SNAPSHOT_AGE: Duration = Duration::from_secs(26 * 3600);
 /// For how many seconds after a member's start its first backup may be missing.
 const FIRST_BACKUP_SECONDS: f64 = 120.0;
-pub(super) const LATE: &str = "the backup files could not be read in time";
+pub(super) const LATE: &str = "the files could not be read in time";
 
 enum Location {
     Archive(Store),
@@ -364,8 +364,7 @@ fn check_own(facts: &Facts, report: &mut Report) -> Option<bool> {
             report.add(missing_key(survey, &name, found));
         } else if is_on && !source.is_expected && !is_first_due && found.newest.is_none() {
             report.unchecked(format!(
-                "the backups of {name}: the member has only just started, and its first backup \
-                 is still pending"
+                "the backups of {name}: the first backup is taken after the member has started"
             ));
             is_unknown = true;
             continue;

@@ -249,7 +249,9 @@ impl LocalService {
         let unchecked = |why: &str| (Vec::new(), Membership::Unchecked(why.to_owned()));
         let is_wrapped = !self.installation.has_known_settings();
         let files = blocking(deadline, move || match launch {
-            Ok(_) if is_wrapped => unchecked("the unit runs another binary"),
+            Ok(_) if is_wrapped => {
+                unchecked("the unit runs a script or another program instead of etcd")
+            }
             Ok(launch) => match start_refusals(launch) {
                 (refusals, Some(config)) if refusals.is_empty() => {
                     (refusals, membership_on_this_thread(&config))

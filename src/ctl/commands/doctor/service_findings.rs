@@ -99,7 +99,10 @@ fn with_owners(mut finding: Finding, files: &MemberFiles, on: &Installation) -> 
             .advise("Restore the ownership of the files:", &Advice::OwnFiles, on);
     }
     for path in &files.wrong_keys {
-        let text = format!("Make {} readable only by the service's user {user}:", path.display());
+        let text = format!(
+            "Restrict access to {}, and let the service's user {user} read it:",
+            path.display()
+        );
         finding = finding.advise(text, &Advice::ProtectKey { path: path.clone() }, on);
     }
     finding

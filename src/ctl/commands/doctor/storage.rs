@@ -400,7 +400,7 @@ fn alarms(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
                 let finding = holder.fold(finding, |finding, it| save(survey, finding, it));
                 (replace(survey, finding, &name, id), "Then clear the alarm:")
             }
-            "NOSPACE" => (finding, "Once the data is below the quota, clear the alarm:"),
+            "NOSPACE" => (finding, "Once the database size is below the quota, clear the alarm:"),
             _ => (finding, "Once the members hold the same data, clear the alarm:"),
         };
         report.add(survey.advise_client(finding, text, ClientTask::DisarmAlarms));
@@ -410,9 +410,8 @@ fn alarms(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
 fn frozen(survey: &Survey) -> Finding {
     let summary = "The cluster is frozen for a migration, so it refuses writes.";
     let finding = Finding::new(Severity::Critical, "frozen", summary)
-        .evidence(
-            ["`etcdctl freeze` has raised an alarm on purpose; no data is damaged".to_owned()],
-        )
+        .evidence(["`etcdctl freeze` has raised an alarm on purpose; it does not indicate damage"
+            .to_owned()])
         .advice(
             "If a new cluster has taken over, point the clients to the new \
             cluster, and stop the frozen cluster.",

@@ -107,7 +107,7 @@ fn errors_in_settings_files_are_reported_with_their_lines() {
     assert!(
         resolve(root.path(), "", &[])
             .unwrap_err()
-            .ends_with(":1: the file must consist of keys and values")
+            .ends_with(":1: the file must consist of keys and values (a YAML mapping)")
     );
 }
 
