@@ -242,7 +242,7 @@ impl HistoryGuard {
         }
         let advice = self.0.member.replacement_advice();
         self.lose(format!(
-            "member {member} has lost data: member {witness} has a different data directory on \
+            "member {member} has lost data: member {witness} has a different store on \
              record for that member. If --data-dir is wrong, correct it. {advice}"
         ));
     }

@@ -196,10 +196,7 @@ impl Holdings {
         } else if self.tokens.iter().any(|token| token.can_issue && holder.has_used(token)) {
             Some("that machine joined with a token that had --can-issue")
         } else if hosts.any(|host| peers().any(|peer| peer.hosts.contains(host))) {
-            Some(
-                "that machine probably has the CA keys: a certificate issuer has run at its \
-                 address",
-            )
+            Some("a certificate issuer has run at that machine's address")
         } else {
             peers().find_map(CertificateInfo::member_mark).map(|_| {
                 "that machine has signed its own certificates, which requires the CA \

@@ -134,7 +134,7 @@ impl Issuer for RollCall {
         checked.await.map_err(|_| no_issuer())?.map_err(Status::aborted)?;
         if !request.applicant.is_some_and(|it| it.member_id == 0 && it.registers) {
             return Err(Status::failed_precondition(
-                "the machine that created the token is waiting to bootstrap a new cluster; only \
+                "the first machine is waiting to bootstrap a new cluster; only \
                  new machines can join now, and the joining machine has been a member before",
             ));
         }

@@ -38,7 +38,7 @@ pub(crate) fn manifests(dir: &Path) -> Result<(), StorageError> {
             Ok(bytes) => manifest(&keyspace, current, &bytes)?,
             // Without its `current` file, fjall would start an empty keyspace and drop the tables.
             Err(e) if e.kind() == io::ErrorKind::NotFound && has_versions(&keyspace)? => {
-                let why = "this file, which lists the valid tables, is missing".to_owned();
+                let why = "this file, which names the current manifest, is missing".to_owned();
                 return Err(StorageError::Damaged { path: current, why });
             }
             // The first start was interrupted while this keyspace was being created.

@@ -385,8 +385,8 @@ pub(crate) fn keep(tls: &Tls, list: &RevocationList) -> io::Result<()> {
 fn share(tls: &Tls, list: &RevocationList) -> io::Result<()> {
     let path = shared_list::file_for(tls, list).ok_or_else(|| {
         io::Error::other(
-            "the configured CRL file is not writable, or is not in the same directory as the CA \
-             file",
+            "the configured CRL file is not writable, or is not the standard CRL file in the PKI \
+             directory of the CA that signed the list",
         )
     })?;
     let merged = shared_list::merge_lists(&path, &encode(CRL, &list.der));
