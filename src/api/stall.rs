@@ -88,6 +88,6 @@ mod tests {
         let mut body = TimedBody::new(body, Duration::from_millis(1));
         assert_eq!(body.frame().await.unwrap().unwrap().into_data().unwrap(), "value=");
         let error = body.frame().await.unwrap().unwrap_err();
-        assert!(error.to_string().contains("the request was not fully received"), "{error}");
+        assert!(error.to_string().contains("the request did not end"), "{error}");
     }
 }

@@ -166,7 +166,7 @@ impl Verifier {
             Some(_) => self.report.torn_writes += 1,
             None if event.torn_bytes > 0 && self.last.is_some() && !was_torn => {
                 return Err(format!(
-                    "{} bytes of incompletely written audit log lines were removed before {}",
+                    "{} bytes of incomplete or altered audit log lines were removed before {}",
                     event.torn_bytes,
                     position()
                 ));

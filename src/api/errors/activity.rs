@@ -10,15 +10,13 @@ pub fn activity_out_of_range(field: &str, value: usize, allowed: &RangeInclusive
     let min = allowed.start();
     let max = allowed.end();
     Status::invalid_argument(format!(
-        "etcdserver: {field} of an activity request (`etcdctl top`) is {value}; use {min} to \
-         {max}"
+        "etcdserver: {field} of an activity request is {value}; use {min} to {max}"
     ))
 }
 
 pub fn too_many_viewers(max: usize) -> Status {
     let status = Status::resource_exhausted(format!(
-        "etcdserver: this member already has {max} activity streams (`etcdctl top` sessions), \
-         which is the limit; stop another `etcdctl top` first"
+        "etcdserver: this member already has {max} activity streams; end another `etcdctl top`"
     ));
     refused(Refusal::Tools, status)
 }

@@ -61,8 +61,8 @@ pub fn of_change(error: ChangeError) -> Status {
             "etcdserver: can only promote a learner member which is in sync with leader",
         ),
         ChangeError::IsStandby => Status::failed_precondition(
-            "etcdserver: the member is a standby (a learner that is never promoted); to let it \
-             vote, remove the setting `standby` on its machine, and run `etcd rejoin` there",
+            "etcdserver: the member is a standby; to let it vote, remove the setting `standby` on its \
+             machine, and run `etcd rejoin` there",
         ),
         ChangeError::TooManyLearners => {
             Status::failed_precondition("etcdserver: too many learner members in cluster")

@@ -191,7 +191,7 @@ pub fn of_body(error: &(dyn std::error::Error + 'static)) -> Status {
 
 pub fn json_too_large(limit: usize) -> Status {
     let status = Status::resource_exhausted(format!(
-        "etcdserver: the request has more than {limit} bytes, the maximum size of a JSON request"
+        "etcdserver: the request has more than {limit} bytes, the most that is taken as JSON"
     ));
     refused(Refusal::RequestSize, status)
 }
@@ -208,7 +208,7 @@ pub fn no_websocket(rule: &str) -> Status {
 
 pub fn request_never_ends(timeout: Duration) -> Status {
     let status = Status::deadline_exceeded(format!(
-        "etcdserver: the request was not fully received within {} seconds",
+        "etcdserver: the request did not end within {} seconds",
         timeout.as_secs()
     ));
     refused(Refusal::SlowRequest, status)
@@ -216,16 +216,14 @@ pub fn request_never_ends(timeout: Duration) -> Status {
 
 pub fn request_too_slow() -> Status {
     let status = Status::deadline_exceeded(
-        "etcdserver: the request was canceled to free memory for other clients, because the \
-         client sent less than 64 KiB/s for 10 s",
+        "etcdserver: the client sent less than 64 KiB/s for 10 s while others waited for its requests' memory",
     );
     refused(Refusal::SlowRequest, status)
 }
 
 pub fn too_many_json_requests(max: u32) -> Status {
     let status = Status::resource_exhausted(format!(
-        "etcdserver: {max} JSON requests are already in progress, which is the limit set by \
-         --max-concurrent-streams"
+        "etcdserver: {max} requests over JSON are under way, the most that --max-concurrent-streams allows"
     ));
     refused(Refusal::JsonRequests, status)
 }
@@ -245,15 +243,13 @@ pub fn watch_response_too_large(limit: usize) -> Status {
 /// Clients resume their watchers after this code, and then learn of the compaction.
 pub fn watch_interrupted() -> Status {
     Status::unavailable(
-        "etcdserver: the watch was interrupted partway through the events of a large revision, \
-         because that revision was compacted or became unreadable",
+        "etcdserver: a large revision was compacted or became unreadable while it was being sent",
     )
 }
 
 pub fn snapshot_not_read() -> Status {
     let status = Status::deadline_exceeded(
-        "etcdserver: the snapshot was read too slowly by the client, so the transfer was \
-         canceled; save the snapshot from a machine with a faster connection to this member",
+        "etcdserver: the snapshot was read too slowly; save it on a machine nearer to this member",
     );
     refused(Refusal::SlowReader, status)
 }
@@ -300,7 +296,7 @@ pub fn applied_without_response(revision: i64, reason: &Status) -> Status {
 /// A connection's memory limit is reached; docs/reference/client-limits.md lists the limits.
 pub fn memory_full(full: Full) -> Status {
     let status = Status::resource_exhausted(format!(
-        "etcdserver: {full}; send fewer concurrent requests, and read the pending responses"
+        "etcdserver: {full}; send less at once and read the responses"
     ));
     refused(Refusal::Memory, status)
 }
@@ -328,18 +324,18 @@ pub fn is_unrecorded(status: &Status) -> bool {
 
 pub fn too_many_alarms(limit: usize) -> Status {
     let status = Status::resource_exhausted(format!(
-        "etcdserver: too many alarms are raised; the limit is {limit}"
+        "etcdserver: too many alarms are raised, {limit} are allowed"
     ));
     refused(Refusal::Alarms, status)
 }
 
 pub fn above_max(name: &str, value: usize, max: usize) -> Status {
-    Status::invalid_argument(format!("etcdserver: {name} is {value}, but may be at most {max}"))
+    Status::invalid_argument(format!("etcdserver: {name} is {value}, and may be at most {max}"))
 }
 
 pub fn too_many_walks() -> Status {
     let status = Status::resource_exhausted(
-        "etcdserver: too many `etcdctl du` or `etcdctl ls` requests are waiting; try again later",
+        "etcdserver: too many calls of du or ls are waiting; try again later",
     );
     refused(Refusal::Tools, status)
 }

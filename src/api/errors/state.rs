@@ -82,8 +82,7 @@ pub fn of_apply(error: ApplyError) -> Status {
         }
         ApplyError::NameTooLong => Status::invalid_argument("etcdserver: name is too long"),
         ApplyError::TooManyUsers => {
-            let text = "etcdserver: users and roles have reached their memory limit; delete unused users \
-                 or roles";
+            let text = "etcdserver: users and roles take all the memory they may";
             refused(Refusal::Users, Status::resource_exhausted(text))
         }
         ApplyError::PrefixQuota => {
@@ -115,16 +114,16 @@ pub fn of_limit(error: LimitError) -> Status {
 
 pub fn limits_unsupported(member: MemberId) -> Status {
     Status::failed_precondition(format!(
-        "etcdserver: member {member} has not started yet, or runs a release that does not support \
-         limits; start, upgrade or remove it first"
+        "etcdserver: member {member} has not started yet, or runs a release without limits; \
+         start, upgrade or remove it first"
     ))
 }
 
 /// Says nothing of what the prefix holds, which the caller may have no right to read.
 pub fn prefix_quota(exceeded: &Exceeded) -> Status {
     let status = Status::resource_exhausted(format!(
-        "etcdserver: {}: the keys and values below {} are limited to {} bytes; delete some keys, \
-         or raise the quota with `etcdctl limit set prefix`",
+        "etcdserver: {}: the keys and values below {} may take {} bytes; delete some, or raise the \
+         quota with `etcdctl limit set prefix`",
         Phrase::PrefixQuota,
         quote(&exceeded.prefix),
         exceeded.quota_bytes

@@ -88,7 +88,5 @@ pub(super) async fn decide(
 
 /// The error for a result of another type than its request, which would be a bug.
 pub(super) fn mismatch() -> Status {
-    errors::internal(
-        &"internal error: the type of the response does not match the type of the request",
-    )
+    errors::internal(&"the outcome of the request is of another kind than the request")
 }

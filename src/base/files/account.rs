@@ -79,7 +79,7 @@ impl Account {
         match self.chmod_command(path) {
             Some(command) => format!("run `{command}`"),
             None => format!(
-                "check where the link {} leads (the link and its target have different owners), \
+                "check where {} leads (a link in that path and its target have different owners), \
                  and specify the file's real path",
                 path.display()
             ),

@@ -47,8 +47,7 @@ pub enum DefragmentError {
     /// Live records are rewritten before the old files are deleted, and the disk has no room for
     /// that.
     #[error(
-        "defragmenting needs {needed} bytes of temporary disk space, which would leave too little \
-         space free; free disk space and try again"
+        "defragmenting needs {needed} bytes of disk until it is done, and too few would stay free"
     )]
     NoSpace { needed: u64 },
     /// Writes arrive faster than the disk can store them.

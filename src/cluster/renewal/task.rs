@@ -124,8 +124,8 @@ fn known(files: &Files) -> Option<IssuerAddress> {
     match IssuerAddress::read(&Layout::around(&files.certificate).issuer()) {
         Ok(known) => known,
         Err(error) => {
-            tracing::warn!(%error, "cannot read the certificate issuer's address from issuer.json, so this machine's \
-                 certificates will not be renewed");
+            tracing::warn!(%error, "cannot read the certificate issuer's address from issuer.json, so the certificates \
+                 next to that file will not be renewed");
             None
         }
     }

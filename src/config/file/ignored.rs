@@ -54,7 +54,7 @@ impl Parser<'_> {
                 self.report_error(
                     first,
                     &format!(
-                        "{reason}; line {line} enables security: move the setting to that line"
+                        "{reason}; line {line} enables security: move that setting into the first document"
                     ),
                 );
             }

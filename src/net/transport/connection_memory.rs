@@ -109,11 +109,9 @@ impl Memory {
 /// The memory limit that a charge would exceed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Full {
-    #[error(
-        "the requests on this connection have reached the connection's memory limit of {0} bytes"
-    )]
+    #[error("the calls of this connection hold all of the {0} bytes it may use")]
     Connection(usize),
-    #[error("all connections together have reached their memory limit of {0} bytes")]
+    #[error("all connections together hold all of the {0} bytes kept for them")]
     Total(usize),
 }
 

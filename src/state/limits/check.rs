@@ -11,25 +11,19 @@ const MAX_NAME_BYTES: usize = 1024;
 /// Why a limit cannot be set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LimitError {
-    #[error("a limit must specify a non-empty user name, certificate name or key prefix")]
+    #[error("a limit needs a user, a certificate name or a prefix that is not empty")]
     EmptySubject,
-    #[error(
-        "a limit's user name, certificate name or key prefix must be at most {MAX_NAME_BYTES} \
-         bytes"
-    )]
+    #[error("the name or prefix of a limit may have at most {MAX_NAME_BYTES} bytes")]
     TooLong,
-    #[error("a prefix can have only a quota; set rate limits on a user or a certificate")]
+    #[error("a prefix takes only a quota; set rates for a user or a certificate")]
     RateOnPrefix,
-    #[error("a user or a certificate can have only rate limits; set a quota on a prefix")]
+    #[error("a user or a certificate takes only rates; set a quota for a prefix")]
     QuotaOnClient,
-    #[error("the rate or quota must be above zero; to stop enforcing a limit, delete it")]
+    #[error("a limit needs a rate or a quota above zero; to lift a limit, delete it")]
     AllZero,
-    #[error("the user root is never limited; to limit a client, have it log in as another user")]
+    #[error("the user root is never limited; give the client another user")]
     Root,
-    #[error(
-        "there are {MAX_LIMITS} limits already, which is the maximum; delete a limit before \
-         you add another"
-    )]
+    #[error("there are {MAX_LIMITS} limits already; delete one first")]
     TooMany,
 }
 

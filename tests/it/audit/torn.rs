@@ -87,7 +87,7 @@ fn an_edited_line_cannot_be_removed_after_the_restart() {
     let (code, text) = verdict(&log, &[]);
     assert!(
         code == 1
-            && text.contains("incompletely written audit log lines were removed before line 3"),
+            && text.contains("incomplete or altered audit log lines were removed before line 3"),
         "{text}"
     );
 }

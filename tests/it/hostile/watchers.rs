@@ -64,7 +64,7 @@ async fn watchers_are_bounded_per_connection_and_the_refusal_names_the_bound() {
         refused.extend(create_all(stream, keys).await);
     }
     assert!(!refused.is_empty(), "144 MiB of keys were taken");
-    let expected = "mvcc: the requests on this connection have reached the connection's memory limit of 134217728 bytes";
+    let expected = "mvcc: the calls of this connection hold all of the 134217728 bytes it may use";
     assert!(refused.iter().all(|reason| reason == expected), "{}", refused[0]);
     let taken = peak(&server).saturating_sub(before);
     assert!(taken < (128 + 64) * MIB, "{} MiB", taken / MIB);

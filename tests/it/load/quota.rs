@@ -152,8 +152,8 @@ async fn a_limit_that_cannot_be_set_gets_the_reason() {
     let mut cluster = Cluster::start(Plan::of(1)).await;
     let client = cluster.client(0);
     for (limit, reason) in [
-        (Limit::default(), "a limit must specify a non-empty user"),
-        (quota("/a/", 0), "to stop enforcing a limit, delete it"),
+        (Limit::default(), "a limit needs a user"),
+        (quota("/a/", 0), "to lift a limit, delete it"),
         (rate("root"), "root is never limited"),
     ] {
         let (code, text) = refusal(set(&client, limit).await);
