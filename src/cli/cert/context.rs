@@ -137,8 +137,8 @@ pub(crate) fn etcdctl(endpoints: &str, root: &Path, files: &Files) -> String {
 pub(crate) fn root_key_advice(layout: &Layout) -> Option<String> {
     let key = layout.root_key();
     let text = format!(
-        "move {} to a safe location off this machine; this root key is needed only to recover or \
-         rotate the CAs. Put the key back before you start a rotation with: {}",
+        "move {} to a safe location off this machine; this root key is needed only for a \
+         recovery or a CA rotation. Put the key back before you start a rotation with: {}",
         key.display(),
         CertTask::RotateCas(RotationStep::Start).command(layout.dir())
     );

@@ -30,8 +30,8 @@ pub(super) fn member(given: Installation, context: &Context) -> Result<Installat
         }
         if is_same_store || !(has_data || is_set("data-dir")) {
             return Err(CommandError::Usage(format!(
-                "the server flags that you passed select the data directory of etcd.service \
-                 ({data_dir}), but the service's settings are ignored when you pass flags. To \
+                "the server flags that you passed replace all settings of etcd.service, and \
+                 select the data directory {data_dir}. To \
                  act on etcd.service, leave the flags out; for another member, pass that \
                  member's --data-dir"
             )));

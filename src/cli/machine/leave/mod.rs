@@ -321,7 +321,7 @@ impl Departure<'_> {
                 if layout.has_ca() { status.command(layout.dir()) } else { status.without_dir() };
             next.insert(
                 0,
-                format!("start the CA rotation on a machine that has the CA keys: {command}"),
+                format!("prepare the CA rotation on a machine that has the CA keys: {command}"),
             );
         }
         report.next(&next);

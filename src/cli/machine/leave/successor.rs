@@ -89,8 +89,8 @@ impl Departure<'_> {
         }
         if done.has_retired_predecessors {
             lines.push(
-                "The certificates of the machine that previously used this member name \
-                are revoked."
+                "The machine that previously used this member name has had its own certificates \
+                 revoked."
                     .to_owned(),
             );
         }

@@ -103,8 +103,8 @@ impl Member<'_> {
         if !self.machine.is_set_up() || !layout.root().exists() {
             return Err(needs_token(format!(
                 "this machine has no member configuration, or no root certificate in {}. If the \
-                 member is configured elsewhere, pass its --config-file or its flags. If no \
-                 member is configured, the machine needs certificates",
+                 member is configured elsewhere, pass its --config-file or its flags. Otherwise, \
+                 the machine needs certificates",
                 layout.dir().display()
             )));
         }

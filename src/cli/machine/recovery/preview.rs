@@ -165,7 +165,7 @@ fn losses(recovery: &Recovery, facts: &RecoveryFacts, plan: &RecoveryPlan) -> Ve
     );
     if let Some(error) = &recovery.read_error {
         losses.push(format!(
-            "this machine's current data, which is unreadable and will be moved to a directory \
+            "this machine's current data, which could not be read and will be moved to a directory \
              named set-aside: {error}"
         ));
     } else if facts.backup.is_some() && facts.start.contents.data().is_some() {

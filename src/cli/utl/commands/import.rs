@@ -99,7 +99,7 @@ fn print_conditions(imported: &Imported, read: &BTreeSet<MemberId>) {
         2 * voters.clone().filter(|it| read.contains(&it.id)).count() > voters.count();
     if imported.needs_same_log {
         eprintln!(
-            "import the same directories for every member, or the members will refuse each other. \
+            "import the same directories for every member, or the members may refuse each other. \
              All members need the same Raft log, because the data contains keys of API version 2, \
              a write freeze or an unfinished membership change"
         );

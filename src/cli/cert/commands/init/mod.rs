@@ -40,7 +40,8 @@ flags! { FLAGS + [ADDRESS, NOW, SAN, TTL, KEY_TYPE, FORCE, DRY_RUN, YES, ACCEPT_
              of the directory.",
         placeholder("USER");
     CONFIG_FILE: String = "config-file",
-        "The member's configuration file. It is modified only if `etcd init` created it.\n    \
+        "The member's configuration file. It is written only if it is new, or if `etcd init`\n    \
+         or `etcd join` has written to it before.\n    \
          With --address or --now, the default is etcd.conf.yml next to --pki-dir.",
         placeholder("FILE");
     CONFIG_OUT: String = "config-out",
