@@ -108,8 +108,8 @@ impl fmt::Display for Repair {
             ),
             Self::Promote { id, .. } => write!(
                 out,
-                "Member {id} is a learner without automatic promotion; the leader will now \
-                 promote it once it has caught up."
+                "Member {id} is a learner, and will be marked for automatic promotion. The \
+                 leader will then promote it once it has caught up."
             ),
             Self::Rejoin { cause, entry, .. } => write!(out, "{cause} {entry}."),
         }

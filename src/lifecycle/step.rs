@@ -169,8 +169,8 @@ impl fmt::Display for Step {
         let reason = match self {
             Self::Resume(_) | Self::OpenStore => "the data directory holds a store",
             Self::ForceNew => {
-                "--force-new-cluster takes effect, because this data directory is a copy or the \
-                 other members are not serving with a quorum"
+                "--force-new-cluster takes effect: either the other members have no quorum, or \
+                 this data directory is only a copy of a member's directory"
             }
             Self::Bootstrap { .. } => {
                 "this member has no data and is in the initial cluster, and no peer reports that \

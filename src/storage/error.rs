@@ -32,8 +32,8 @@ pub enum StorageError {
         empty_wal: Option<PathBuf>,
     },
     #[error(
-        "{} is on another file system than the data directory, so its files cannot be replaced in \
-         place: create a new directory with `etcdutl import`", folder.display()
+        "{} is on another file system than the data directory, so the Go etcd's data cannot be \
+         converted in place: create a new directory with `etcdutl import`", folder.display()
     )]
     OtherFileSystem { folder: PathBuf },
     #[error(

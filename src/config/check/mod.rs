@@ -70,8 +70,8 @@ pub(super) fn check(stack: &Stack, config: &Config, found: &mut Diagnostics) {
     }
     if !config.member.v2_prefix.is_empty() {
         found.warn(
-            "experimental-enable-v2v3 applies only when a data directory of the Go etcd is \
-             converted; after the conversion, v2 keys are stored under the prefix /_etcd/v2/",
+            "experimental-enable-v2v3 applies only when migrating from the Go etcd, to find the \
+             existing v2 keys; etcd in Rust always stores v2 keys under the prefix /_etcd/v2/",
         );
     }
     found.warnings.extend(auth::cost(Auth::BCRYPT_COST.get(stack)).1);

@@ -70,9 +70,9 @@ pub(super) fn plan(
 /// Why the machine `name` cannot leave while `member` stays.
 pub fn shared_with(member: &Member, name: &str) -> String {
     format!(
-        "member {:x} {:?} would lose its certificates too if the certificates of {name:?} were \
-         revoked; to remove only one machine, use `etcdctl member remove ID` and `etcd cert \
-         revoke SERIAL`",
+        "cannot revoke all certificates of {name:?}, because member {:x} {:?} shares that name \
+         or address and would lose its certificates too; to remove only one machine, use \
+         `etcdctl member remove ID` and `etcd cert revoke SERIAL`",
         member.id, member.name
     )
 }

@@ -220,7 +220,7 @@ fn advise(
             .evidence(["the service has never been started".to_owned()])
             .advise("Start it:", &Advice::Start, on),
         (Membership::Repairable { plan, cause }, _) => {
-            let finding = finding.evidence([format!("`etcd rejoin` finds: {plan}")]);
+            let finding = finding.evidence([format!("if you run `etcd rejoin`: {plan}")]);
             if *cause == Some(Cause::OtherHistory) {
                 let text = "Only if the other members were started without data by \
                         mistake, stop them, and recover the cluster from this \

@@ -44,16 +44,13 @@ pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     arguments: Arguments::None,
     run: Some(|_, parsed, environment| block_on(follow(parsed, environment))),
-    description: "Builds a new data directory from a running cluster of the Go etcd or of etcd \
-                  in Rust. It\n\
-                  copies the history, revisions, leases, users, roles and keys of API version 2. \
-                  It prints\n\
-                  \"Ready at revision N\" on standard output, follows every change, and exits \
-                  when `etcdctl\n\
-                  freeze` stops the writes. You can then start the new member.\n\n\
-                  For a cluster of several members, run the command once per member, with the \
-                  same\n\
-                  --initial-cluster.",
+    description: "Builds a new data directory from a running cluster of the Go etcd or of etcd in\n\
+                  Rust. The command copies all keys with their revision history, leases, users,\n\
+                  roles and v2 API keys. It prints \"Ready at revision N\" on standard output,\n\
+                  follows every change, and exits when `etcdctl freeze` stops the writes. You can\n\
+                  then start the new member.\n\n\
+                  For a cluster of several members, run the command once per member, with the\n\
+                  same --initial-cluster.",
     example: "follow --endpoints=https://10.0.0.1:2379 --data-dir=/var/lib/etcd/new",
     ..command(
         "follow",

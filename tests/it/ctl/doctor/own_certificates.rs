@@ -107,7 +107,7 @@ fn broken_settings_a_lost_disk_and_a_lost_machine() {
     third.operator.write("etcd.conf", "");
 
     fs::remove_dir_all(third.operator.path("m3.etcd")).unwrap();
-    third.follow(&third.operator.finds("service", "`etcd rejoin` finds"), "rejoin");
+    third.follow(&third.operator.finds("service", "if you run `etcd rejoin`"), "rejoin");
     let mut member = third.start();
     third.sees_all_work();
 

@@ -235,7 +235,7 @@ impl Trial {
                 // The advice for damage holds while the other members run.
                 let damage = about("damaged")
                     .filter(|_| self.count(&[Dead, Hung, Wiped, Copied, CutOff, Full]) == 0);
-                let advice = damage.or(finding(report, "service", "`etcd rejoin` finds"))?;
+                let advice = damage.or(finding(report, "service", "if you run `etcd rejoin`"))?;
                 self.cluster.kill(machine);
                 self.operators[machine].write("state", SERVING);
                 let mut rejoin = self.spawn(machine, &advised(&advice, "rejoin"));
