@@ -71,7 +71,7 @@ pub(super) fn plan(
 pub fn shared_with(member: &Member, name: &str) -> String {
     format!(
         "cannot revoke all certificates of {name:?}, because member {:x} {:?} shares that name \
-         or address and would lose its certificates too; to remove only one machine, use \
+         or machine and would lose its certificates too; to remove only one machine, use \
          `etcdctl member remove ID` and `etcd cert revoke SERIAL`",
         member.id, member.name
     )
