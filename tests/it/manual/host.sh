@@ -38,7 +38,7 @@ terminal() { # BLOCK [PREFIX...]
 }
 
 failed() { # BLOCK HOW
-  { echo "this block $2:"; cat "$top/$1"; tail -n 30 "$top/$1.log" "$host"/home/*.log; } >&2
+  { echo "the block $1 $2:"; cat "$top/$1"; tail -n 30 "$top/$1.log" "$host"/home/*.log; } >&2
   exit 1
 }
 

@@ -20,6 +20,9 @@ pub(crate) const SOURCE: &str = env!("CARGO_MANIFEST_DIR");
 /// The commands of `etcd` that serve until they are stopped, as it does without a command.
 const SERVERS: [&str; 4] = ["cert serve", "discovery serve", "gateway start", "grpc-proxy start"];
 
+/// Each page starts servers, which compete with the other tests for the processors.
+const PAGES_AT_ONCE: usize = 5;
+
 /// A fenced code block: its info string and its content.
 struct Block {
     info: String,
@@ -197,17 +200,16 @@ fn every_command_runs_as_it_stands() {
     let mut scripts = Vec::new();
     for (path, page) in pages() {
         let name = path.strip_prefix(SOURCE).unwrap().display().to_string().replace('/', "-");
-        scripts.extend(script(&name, &page, &transcripts).map(|script| (name, script)));
+        scripts.extend(script(&name, &page, &transcripts));
     }
     assert!(scripts.len() >= 5, "{}", scripts.len());
+    let run_all = |scripts: &[String]| {
+        scripts.iter().all(|script| own_network::run(script, &programs).is_some())
+    };
     let has_run = thread::scope(|scope| {
-        let mut threads = Vec::new();
-        for (name, script) in &scripts {
-            let run = || own_network::run(script, &programs);
-            threads
-                .push(thread::Builder::new().name(name.clone()).spawn_scoped(scope, run).unwrap());
-        }
-        threads.into_iter().all(|thread| thread.join().unwrap().is_some())
+        let shares = scripts.chunks(scripts.len().div_ceil(PAGES_AT_ONCE));
+        let threads: Vec<_> = shares.map(|share| scope.spawn(move || run_all(share))).collect();
+        threads.into_iter().all(|thread| thread.join().unwrap())
     });
     if has_run {
         let mut compare = Command::new(Path::new(SOURCE).join("tests/manual/outputs"));
