@@ -51,7 +51,7 @@ pub(super) static BASH: Command = Command {
 };
 
 pub(super) static ZSH: Command = Command {
-    description: "The file must be in a directory of $fpath.",
+    description: "Save the completion script in a directory that is listed in $fpath.",
     example: "completion zsh > /usr/share/zsh/site-functions/_etcdctl",
     ..script(&ETCDCTL, Shell::Zsh)
 };

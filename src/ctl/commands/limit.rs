@@ -42,9 +42,10 @@ pub(crate) static GROUP: Command = Command {
 pub(crate) static SET: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(set(parsed, environment))),
-    description: "For a user or a certificate name, --requests and --bytes set the rates that each member allows.\n\
-                  A faster client is slowed, then refused. `etcdctl top` shows the names of clients.\n\
-                  Lease renewals, health checks and the user root always get through.\n\n\
+    description: "For a user or a certificate name, --requests and --bytes set the rates that\n\
+                  each member allows. Requests above the limit are first delayed, then rejected.\n\
+                  `etcdctl top` shows the names of clients. Lease renewals, health checks and\n\
+                  the user root always get through.\n\n\
                   For a prefix, writes beyond --quota are refused. `etcdctl du` shows the sizes of prefixes.\n\
                   Old revisions do not count against a quota: only compaction bounds them.\n\n\
                   The new limit replaces the old one entirely.",
@@ -95,8 +96,9 @@ async fn delete(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fa
 
 pub(crate) static LIST: Command = Command {
     run: Some(|_, parsed, environment| block_on(list(parsed, environment))),
-    description: "The history of a prefix is the size of its old revisions. It takes space in the store until\n\
-                  a compaction, but does not count against the quota.",
+    description: "For each prefix, the output also shows the size of the history (old\n\
+                  revisions). Old revisions take space until a compaction, but do not count\n\
+                  against the quota.",
     example: "limit list -w table",
     ..command("limit list", "[flags]", "Lists all limits, and how much of each quota is used")
 };
@@ -160,7 +162,7 @@ fn subject(verb: &str, arguments: &[OsString]) -> Result<Subject, Failure> {
     let usage = || {
         Failure::bad_args(format!(
             "limit {verb} needs two arguments: `user NAME`, `certificate NAME` or `prefix PREFIX` \
-             (--user and --cert are your own login)"
+             (--user and --cert only log you in; they do not select the client to limit)"
         ))
     };
     let [kind, name] = arguments else { return Err(usage()) };
@@ -182,11 +184,12 @@ fn limit(subject: Subject, values: &Values) -> Result<Limit, Failure> {
     let is_prefix = matches!(subject.kind, Some(Kind::Prefix(_)));
     if is_prefix && (has_rate || !values.is_given(&QUOTA)) {
         return Err(Failure::bad_args(
-            "a prefix needs --quota, and takes no --requests or --bytes",
+            "a prefix needs --quota; --requests and --bytes apply only to users and certificates",
         ));
     }
     if !is_prefix && (!has_rate || values.is_given(&QUOTA)) {
-        let text = "a user or certificate needs --requests, --bytes or both, and takes no --quota";
+        let text = "a user or certificate needs --requests, --bytes or both; --quota applies \
+            only to prefixes";
         return Err(Failure::bad_args(text));
     }
     if values.is_given(&REQUESTS) && values.get(&REQUESTS) == 0 {

@@ -20,7 +20,8 @@ use etcd_cli::command::failure::{ExitKind, Failure};
 
 flags! { FLAGS;
     TTL: i64 = "ttl",
-        "timeout of the session: seconds until the lock of a dead client is free", default("10");
+        "session TTL in seconds; if etcdctl dies, the lock is released after this \
+         time", default("10");
 }
 
 pub(crate) static COMMAND: Command = Command {
@@ -98,7 +99,7 @@ async fn run(
                     let _ = kill_process(pid, Raw::TERM);
                 }
                 (Some(_), _) => {}
-                (None, _) => eprintln!("the lock was lost while the command is still running"),
+                (None, _) => eprintln!("the lock was lost, but the command is still running"),
             },
         }
     };

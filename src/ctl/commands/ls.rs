@@ -28,9 +28,10 @@ pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     min_prefix: 2,
     run: Some(|_, parsed, environment| block_on(run(parsed, environment))),
-    description: "Lists the keys that begin with the prefix, each up to the next separator, at one revision.\n\
-                  End the prefix with the separator to see what lies below it. Only keys that you may read are\n\
-                  listed. The `ls` of API version 2 needs ETCDCTL_API=2.",
+    description: "Lists the keys that begin with the prefix, like a directory listing: each name\n\
+                  is cut off at the next separator. All keys are read at the same revision. End\n\
+                  the prefix with the separator to see what lies below it. Only keys that you\n\
+                  may read are listed. The `ls` of API version 2 needs ETCDCTL_API=2.",
     example: "ls /registry/",
     ..command("ls", "[prefix] [flags]", "Lists one level of keys, like a directory")
 };

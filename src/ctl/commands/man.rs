@@ -79,8 +79,9 @@ const CTL: &str = "Reads and changes the keys of an etcd cluster, and manages th
          machine's server with that key.\n";
 
 /// The DESCRIPTION section of `etcdutl(1)`.
-const UTL: &str = "Works offline: on snapshots, on data directories of the Go etcd, and on data directories of etcd\n\
-         in Rust while no member uses them. Names of commands may be shortened as long as they are unique.\n";
+const UTL: &str = "Works offline on snapshots and data directories, from either the Go etcd or \
+    etcd in Rust. Stop a member of etcd in Rust before you work on its data directory. Names of \
+    commands may be shortened as long as they are unique.\n";
 
 fn page(tool: &Tool) -> String {
     let name = tool.name;
@@ -107,7 +108,7 @@ fn page(tool: &Tool) -> String {
     for (code, meaning) in [
         ("0", "success"),
         ("1", "a request failed, or the command line is not recognized"),
-        ("2", "no connection, or the user was refused"),
+        ("2", "the connection or the authentication failed"),
         ("3", "invalid input on standard input"),
         ("4", "the command has no such option or output format"),
         ("5", "ended by a signal"),

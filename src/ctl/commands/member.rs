@@ -119,8 +119,9 @@ async fn add(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         let other = other.id;
         eprintln!(
             "hint: the name {name:?} is taken: member {other:x} at {urls} has it. \
-             ETCD_INITIAL_CLUSTER lists the existing member as {other:x}, so that the new member \
-             can start; to distinguish them, change the new member's name there and in ETCD_NAME"
+             ETCD_INITIAL_CLUSTER lists the existing member under its ID, so the new member can \
+             still start. To avoid duplicate names, rename the new member in ETCD_NAME and \
+             ETCD_INITIAL_CLUSTER"
         );
     }
     let change = Change { response: &response, header, member, members, sentence };

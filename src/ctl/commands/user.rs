@@ -18,7 +18,7 @@ use etcd_proto::etcdserverpb::{
 
 pub(super) const INTERACTIVE: Flag<bool> = Flag::new(
     "interactive",
-    "prompt on the terminal; with =false read one word from standard input",
+    "prompt for the password; if false, read it as one word from standard input",
 )
 .default("true");
 

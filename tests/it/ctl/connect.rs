@@ -289,9 +289,10 @@ fn endpoint_health_blames_no_firewall_for_a_missing_quorum() {
     let peer = format!("--peer-urls=http://{silent}");
     let add = ["--endpoints", server.address(), "member", "add", "absent", &peer];
     assert_eq!(ended(etcdctl_with(&add).args(NO_TIMEOUTS)).0, Some(0));
-    for (endpoint, hint) in
-        [(&*silent, "waits for a quorum"), (server.address(), "no quorum has confirmed")]
-    {
+    for (endpoint, hint) in [
+        (&*silent, "waits for a quorum"),
+        (server.address(), "the test read timed out waiting for a quorum"),
+    ] {
         let mut health = etcdctl_with(&["endpoint", "health", "--endpoints", endpoint]);
         health.args(["--dial-timeout=500ms", "--command-timeout=1s"]);
         let said = eventually(hint, || Some(ended(&mut health).2).filter(|it| it.contains(hint)));

@@ -81,12 +81,12 @@ fn freeze_refuses_until_the_follower_of_each_new_member_is_ready() {
         let first = ready("a");
         let mut killed = ready("c");
         killed.process.kill();
-        assert_refuses(&old, "ready: 1 of 3; not ready: number 2, 3 of");
+        assert_refuses(&old, "ready: 1 of 3; not ready: number 2, 3 in");
         assert_eq!(query(&Kind::Ours, source.address(), "put k v")["header"]["revision"], 2);
         let followers = [first, ready("b"), ready("c")];
         assert_freezes(&old, "`etcdctl follow` processes that are ready: 3 of 3");
         for mut follower in followers {
-            follower.wait_line("Took over revision 2 with 0 leases");
+            follower.wait_line("Copied the cluster at revision 2 with 0 leases");
             follower.completed();
         }
         assert_freezes(&old, "refuses writes already");

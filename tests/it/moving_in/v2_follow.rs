@@ -53,7 +53,7 @@ fn keys_come_along_over_tls_with_those_written_after_the_freeze() {
     old.process.kill();
     assert_eq!(nodes(ours.address()), expected);
     assert_says(&said, &format!("keys 1, leases 0, users 0, roles 0, {}", counted(&expected)));
-    assert_says(&said, &format!("API version 2 was imported up to index {last};"));
+    assert_says(&said, &format!("API version 2 was imported up to index {last}."));
     assert_goes_on(ours.address(), last);
 }
 

@@ -64,7 +64,8 @@ impl LastBackup {
         } else if self.has_member {
             return;
         } else {
-            "The cluster's newest backup is from a member that is gone or does not respond."
+            "The cluster's newest backup is from a member that has left the cluster or does \
+             not respond."
                 .to_owned()
         };
         // From a client's machine it is unknown whether the other members make backups too.

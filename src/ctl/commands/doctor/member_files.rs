@@ -112,7 +112,8 @@ pub(super) fn retirement(facts: &Facts) -> Option<Report> {
         return None;
     };
     let on = &files.installation;
-    let summary = "This machine is retired from the cluster. Do not start etcd here.";
+    let summary = "This machine has left the cluster, or its certificate was revoked. Do not \
+        start etcd here.";
     let severity = if files.has_left { Severity::Note } else { Severity::Critical };
     let mut finding = Finding::new(severity, "retired", summary).evidence([evidence.to_owned()]);
     if !files.has_left {
@@ -144,7 +145,7 @@ pub(super) fn check(facts @ Facts { files, survey, now, .. }: &Facts, report: &m
     if expired.is_empty() {
         return;
     }
-    let summary = "A certificate of this machine's member has expired.";
+    let summary = "A certificate of the member on this machine has expired.";
     let finding = Finding::new(Severity::Critical, "certificate", summary).evidence(expired);
     let on = &files.installation;
     report.add(if files.needs_token {

@@ -23,10 +23,7 @@ pub(super) fn check(facts: &Facts, needs_repair: bool, report: &mut Report) {
         ));
     }
     if seen.is_empty() {
-        report.unchecked(
-            "everything that members report: peer links, data, disks, quota and \
-             certificates",
-        );
+        report.unchecked("the members' peer links, data, disks, quota and certificates");
         if survey.members.is_empty() {
             return no_response(facts, report);
         }
@@ -87,7 +84,7 @@ fn gaps(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
         if probe.metrics.is_empty() {
             report.unchecked(format!(
                 "the peer links, disk, quota, settings and clients of {name}: \
-                 {}/metrics cannot be read",
+                 the page {}/metrics cannot be read",
                 probe.endpoint
             ));
         }
@@ -108,7 +105,7 @@ fn gaps(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
 }
 
 fn without_list(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
-    "The cluster's fault tolerance is unknown: no endpoint lists the members."
+    "The cluster's fault tolerance is unknown: no endpoint returned the member list."
         .clone_into(&mut report.headline);
     report.is_incomplete = true;
     report.unchecked(
@@ -179,7 +176,7 @@ fn links(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
 /// Adds the steps that give a member the data of the others.
 pub(super) fn replace(survey: &Survey, finding: Finding, name: &str, id: u64) -> Finding {
     if !survey.has_leader() {
-        return finding.advice(format!("Once there is a quorum, {name} can be replaced."));
+        return finding.advice(format!("You can replace {name} once the cluster has a quorum."));
     }
     if let Some(pods) = &survey.pods {
         // The cluster refuses a removal that costs the quorum, but Kubernetes deletes any volume.
@@ -240,9 +237,7 @@ fn differences(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
             by_setting.entry(setting).or_default().push((name.as_str(), value));
         }
         if probe.setting("election-timeout").is_none() {
-            report.unchecked(format!(
-                "the settings of {name} other than the quota: the member does not report them"
-            ));
+            report.unchecked(format!("the settings of {name}: the member reports only a quota"));
         } else if probe.setting(Item::AuditOutput.name()).is_none() {
             report.unchecked(format!(
                 "the audit settings of {name}: the member does not report them"

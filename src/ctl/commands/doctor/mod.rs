@@ -81,8 +81,9 @@ pub(crate) static COMMAND: Command = Command {
                   first, with the evidence, the command that fixes it, and a runbook. On a member's machine,\n\
                   doctor also checks the backups and explains why the service does not start. Doctor changes\n\
                   nothing, and finishes within --command-timeout.\n\n\
-                  The exit code is 2 for a critical finding, 1 for a warning, 3 if there is neither but a\n\
-                  member could not be checked or compared, and otherwise 0.",
+                  The exit code is 2 for a critical finding, 1 for a warning, and otherwise 0.\n\
+                  The code is 3 instead of 0 if a member could not be checked or compared with\n\
+                  the others.",
     example: "doctor\ndoctor -w json\ndoctor --bundle report.json",
     ..command("doctor", "[flags]", "Finds what is wrong with a cluster, and says how to fix it")
 };

@@ -30,10 +30,11 @@ pub(super) fn check(service: Option<&LocalService>, survey: &Survey, report: &mu
         !own.removed.is_empty() || own.origin.as_ref().is_some_and(|origin| origin.has_data())
     });
     if survey.members.len() == 1 && (!others.is_empty() || has_shrunk == Some(false)) {
-        let summary = "This machine's member is a cluster of its own, and rejects the peers \
+        let summary = "This machine's member runs as a separate single-member cluster, and \
+            rejects the peers \
             in its --initial-cluster.";
-        let cause = "--initial-cluster applies only at the first start, and this member \
-            has run alone before";
+        let cause = "--initial-cluster applies only at the first start, so this member ignores \
+            it: the data directory already holds a single-member cluster";
         // No command takes the only copy of any keys out of service for an empty cluster.
         let is_empty = survey.seen().iter().all(|it| it.probe.revision() == Some(1));
         let on = &if is_empty || have_data { survey.here() } else { Installation::unknown() };
@@ -53,7 +54,7 @@ pub(super) fn check(service: Option<&LocalService>, survey: &Survey, report: &mu
     }
     if has_shrunk.is_none() {
         report.unchecked(format!(
-            "why {names} from --initial-cluster cannot be found in the member list: the \
+            "why --initial-cluster includes {names} but the member list does not: the \
              local member does not report whether members were removed"
         ));
         report.is_incomplete |= survey.members.len() == 1;

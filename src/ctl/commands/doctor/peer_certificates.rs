@@ -144,7 +144,7 @@ fn describe(why: &VerifyFailure) -> String {
 }
 
 fn wrong(survey: &Survey, name: &str, evidence: Vec<String>, on: &Installation) -> Finding {
-    let summary = format!("The peer certificate of {name} is not accepted.");
+    let summary = format!("The peer certificate of {name} fails verification.");
     let finding = Finding::new(Severity::Critical, "peer-certificate", summary).evidence(evidence);
     if matches!(survey.here().certificates(), Certificates::Ours(_)) {
         return with_token(survey, finding, "To replace the certificate", name, on);

@@ -33,7 +33,8 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
     }
     for (object, evidence) in unusable {
         let summary = format!(
-            "The next pod may not start: {object} is missing, incomplete or cannot be read."
+            "A new or restarted pod may fail to start: {object} is missing, incomplete or \
+             cannot be read."
         );
         let finding = Finding::new(Severity::Warning, "next-pod", summary).evidence(evidence);
         let finding = finding
@@ -45,7 +46,8 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
             && probe.url().is_some_and(|url| url.scheme.is_tls())
     };
     if seen.iter().any(|it| is_open(it.probe)) {
-        let summary = "Clients need no certificate, which is weaker than the chart's default.";
+        let summary = "Clients can connect without a certificate; by default, the Helm chart \
+            requires client certificates.";
         let finding = Finding::new(Severity::Note, "clients-unverified", summary);
         report.add(
             finding
@@ -183,8 +185,9 @@ impl Pods {
             )
             .remedy(
                 "If a majority of the volumes is lost, restore the backup archive, or \
-                 recover the cluster from one pod. For POD, choose the pod whose log shows \
-                 the highest log-term; in a tie, choose the highest log-index. Writes that \
+                 recover the cluster from one pod. Replace POD with the pod that has the newest \
+                 data. To find that pod, compare the values in the pods' logs: the highest \
+                 log-term wins, and log-index breaks a tie. Writes that \
                  had not reached that pod are lost:",
                 format!("{patch} -p 'data: {{recover-from: POD}}'"),
             )

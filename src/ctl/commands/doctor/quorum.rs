@@ -123,7 +123,7 @@ pub(super) fn check(survey: &Survey, report: &mut Report) -> Tolerance {
     let unit = if survey.pods.is_some() { "pod" } else { "machine" };
     let lead = match machines {
         _ if !has_quorum && is_forming(survey) => "The cluster has not formed yet".to_owned(),
-        _ if !has_quorum => format!("No {unit} may fail, and the quorum is lost"),
+        _ if !has_quorum => format!("No {unit} may fail, because the quorum is lost"),
         0 => format!("No {unit} may fail now"),
         _ if !is_known => format!("It is not known how many {unit}s may fail"),
         1 => format!("1 {unit} may fail now"),
@@ -153,7 +153,10 @@ pub(super) fn before_restart(survey: &Survey, finding: Finding) -> Finding {
     if working == total || working != total / 2 + 1 {
         return finding;
     }
-    finding.advice("First bring back the missing members: a restart now interrupts the quorum.")
+    finding.advice(
+        "First bring back the missing members: if you restart a member now, the \
+        cluster has no quorum until that member is back.",
+    )
 }
 
 fn absence(survey: &Survey, member: &Member) -> Option<String> {

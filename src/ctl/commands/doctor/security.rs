@@ -59,8 +59,8 @@ fn certificates(
     report.checked("certificates");
     if probe.metrics.value("etcd_rs_tls_issuer_up").is_none() {
         report.unchecked(
-            "whether certificates will be renewed on members that have no known \
-             certificate issuer",
+            "automatic certificate renewal: for some members, doctor found no certificate \
+             issuer (the service that renews certificates)",
         );
     }
     // For a member without that metric, all certificates count as being like the one that it serves.
@@ -117,7 +117,7 @@ fn with_renewal(
         ("authority", None) => {
             let on = survey.for_certificates();
             let start = "Replace the CA. If `etcd cert` created the CA, start the \
-                rotation on a machine that runs a certificate issuer:";
+                rotation on a machine that has the CA keys and runs the certificate issuer:";
             let finish = "Once all clients have new certificates, drop the old CAs:";
             let finding = finding.advise(start, &rotate(RotationStep::Start), &on);
             finding.advise(finish, &rotate(RotationStep::Finish), &on)
@@ -172,14 +172,11 @@ fn refusal(sample: &Sample) -> Option<String> {
     let reason = sample.label("reason");
     let code = sample.label("grpc_code");
     match sample.name.as_str() {
-        "etcd_rs_client_refusals_total" => Some(format!("requests for the reason {reason}")),
+        "etcd_rs_client_refusals_total" => Some(format!("requests (reason: {reason})")),
         // Load balancers test a port by connecting and closing.
-        "etcd_rs_tls_handshake_failures_total" if !["closed", "io"].contains(&reason) => {
-            Some(format!(
-                "TLS handshakes on its {} port for the reason {reason}",
-                sample.label("listener")
-            ))
-        }
+        "etcd_rs_tls_handshake_failures_total" if !["closed", "io"].contains(&reason) => Some(
+            format!("TLS handshakes on its {} port (reason: {reason})", sample.label("listener")),
+        ),
         "grpc_server_handled_total"
             if sample.label("grpc_service") == "etcdserverpb.KV"
                 && ["PermissionDenied", "Unauthenticated", "ResourceExhausted"].contains(&code) =>
@@ -223,7 +220,8 @@ fn refused_clients(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
                  is still running, stop it.",
             );
         }
-        let text = "Unless another finding explains why clients are rejected, fix each client's \
+        let text = "Resolve the other findings first. If clients are still rejected, fix \
+            each client's \
              settings, role or rate limit. The member's log shows which clients exceed a \
              limit or fail a TLS handshake:";
         let filter = "grep -E 'request refused|rate limit|rejected connection'";
@@ -258,8 +256,7 @@ fn plaintext(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
         );
         if !probe.is_ours() {
             report.unchecked(
-                "whether a member that runs the Go etcd also listens without TLS on ports \
-                 that it does not advertise",
+                "whether members that run the Go etcd have unadvertised ports without TLS",
             );
         }
     }
@@ -318,7 +315,7 @@ fn authentication(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     };
     let open = seen.iter().filter(is_open);
     let open: Vec<String> = open
-        .map(|it| format!("{} serves other machines without a client certificate", it.name))
+        .map(|it| format!("{} accepts remote clients that present no certificate", it.name))
         .collect();
     let summary = "Authentication is off, so whoever can connect may read and write every key.";
     let finding =

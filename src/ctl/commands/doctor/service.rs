@@ -278,8 +278,8 @@ impl LocalService {
         if has_lost_it && matches!(membership, Membership::Unchecked(_)) {
             let restore = Advice::RecoverBackup.instruction(&self.installation);
             let error = format!(
-                "this machine was a member, but its etcd data is missing or must not be \
-                 used; if no member has data any more, {restore}"
+                "this machine was a member, but its etcd data is missing or not safe to start \
+                 from; if no member has data any more, {restore}"
             );
             membership = Membership::Broken(error, Some(Advice::Rejoin));
         }

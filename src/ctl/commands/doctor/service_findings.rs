@@ -42,7 +42,7 @@ pub(super) fn check(facts: &Facts, report: &mut Report) -> bool {
             return true;
         }
         report.add(finding.advice(
-            "If the member already serves the right data, delete the \
+            "If the member already serves the data that you wanted to recover, delete the \
                 directory `recovering` instead.",
         ));
     }
@@ -61,8 +61,8 @@ pub(super) fn check(facts: &Facts, report: &mut Report) -> bool {
             report.checked("this machine's service");
         } else {
             report.unchecked(
-                "this machine's service: a member responds, but systemd does not confirm \
-                 that the member runs as etcd.service",
+                "this machine's service: a member responds, but may have been started outside \
+                 the systemd unit etcd.service",
             );
         }
         return false;
@@ -120,7 +120,8 @@ fn settings(service: &LocalService, report: &mut Report) {
 
 fn unfinished_join(key: &Path, has_data: bool, on: &Installation) -> Finding {
     let summary = if has_data {
-        "`etcd join` is unfinished on this machine, which still has its previous data."
+        "`etcd join` is unfinished on this machine. The data from before the join is \
+         still in place."
     } else {
         "`etcd join` is unfinished on this machine. Do not start the service: \
             it could bootstrap an empty cluster."
@@ -134,7 +135,7 @@ fn unfinished_join(key: &Path, has_data: bool, on: &Installation) -> Finding {
         )
         .advice(
             "If you no longer want this machine to join, delete the join's temporary \
-             files, whose names have the same suffix as the file shown above.",
+             files: the file shown above, and the other files with the same suffix.",
         )
 }
 
@@ -184,7 +185,7 @@ fn describe(
     Finding::new(
         Severity::Critical,
         "service",
-        format!("{subject} does not serve on this machine."),
+        format!("{subject} is not serving clients on this machine."),
     )
     .evidence(causes(start))
     .evidence(
@@ -204,9 +205,12 @@ fn advise(
 ) -> Option<Finding> {
     if let Some(url) = &found.responder {
         let finding = finding
-            .evidence([format!("the server that responds at {url} is another process")])
+            .evidence([format!(
+                "the server that responds at {url} is another process, not this \
+                machine's etcd service"
+            )])
             .advise(
-                "If this machine is a clone of that member's machine, keep \
+                "If this machine is a clone of a running member's machine, keep \
                     etcd disabled here:",
                 &Advice::KeepOff,
                 on,

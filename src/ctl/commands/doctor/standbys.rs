@@ -21,8 +21,8 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
     for Seen { name, probe, .. } in survey.seen().iter().filter(|it| is_standby(it.probe)) {
         let (Some(own), Some(newest)) = (revision(probe.status.as_ref()), newest) else {
             report.unchecked(format!(
-                "the replication lag of the standby member {name}: none of the responding \
-                 voting members has a leader"
+                "the replication lag of the standby member {name}: no voting member \
+                 reports a leader"
             ));
             continue;
         };
@@ -37,11 +37,9 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
         let mut finding = Finding::new(Severity::warning_if(is_late), "standby", summary);
         if is_late {
             finding = finding
-                .evidence([
-                    "the standby (a permanent learner) lacks writes that all voting members \
-                     had a second earlier"
-                        .to_owned(),
-                ])
+                .evidence(["the standby (a permanent learner) is at least one second behind all \
+                     voting members"
+                    .to_owned()])
                 .advice(
                     "A failover to the standby member would lose the writes that it has not \
                      received. Check the standby's disk and the network between the sites.",

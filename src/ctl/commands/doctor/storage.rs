@@ -93,7 +93,7 @@ fn set(survey: &Survey, finding: Finding, text: &str, name: &'static str, value:
 fn full_disk(survey: &Survey, Seen { name, probe, .. }: &Seen<'_>) -> Option<Finding> {
     let free = byte_size(probe.metrics.value("etcd_rs_disk_free_bytes")? as u64);
     probe.metrics.is_set("etcd_rs_disk_space_low").then(|| {
-        let summary = format!("The disk of {name} is nearly full, so it refuses writes.");
+        let summary = format!("The disk of {name} is nearly full, so the member refuses writes.");
         let finding = Finding::new(Severity::Critical, "disk-full", summary)
             .evidence([format!("{free} are free")]);
         match &survey.pods {
@@ -102,7 +102,7 @@ fn full_disk(survey: &Survey, Seen { name, probe, .. }: &Seen<'_>) -> Option<Fin
                 pods.enlarge(name),
             ),
             None => finding.advice(
-                "Free space on the disk that holds the data directory. Writes \
+                "Free up space on the disk that holds the data directory. Writes \
                     then resume automatically.",
             ),
         }
@@ -135,7 +135,10 @@ fn damaged(survey: &Survey, Seen { name, probe, id, .. }: &Seen<'_>) -> Option<F
 fn repaired(Seen { name, probe, .. }: &Seen<'_>) -> Option<Finding> {
     let kept = probe.metrics.value("etcd_rs_damaged_stores_set_aside")?;
     (kept > 0.0).then(|| {
-        let summary = format!("{name} has replaced a damaged store, so its disk may be failing.");
+        let summary = format!(
+            "{name} has replaced a damaged store automatically. The member's \
+            disk may be failing."
+        );
         Finding::new(Severity::Warning, "repaired", summary)
             .evidence([format!(
                 "damaged copies of the member's data, kept in the subdirectory `set-aside` \
@@ -152,8 +155,8 @@ fn differed(Seen { name, probe, .. }: &Seen<'_>) -> Option<Finding> {
     let kept = probe.metrics.value("etcd_rs_differing_stores_set_aside")?;
     (kept > 0.0).then(|| {
         let summary = format!(
-            "{name} had data that differed from the other members' data, and has replaced \
-             it with a fresh copy."
+            "{name} had data that differed from the rest of the cluster, and has fetched \
+             a fresh copy."
         );
         Finding::new(Severity::Warning, "differed", summary)
             .evidence([format!(
@@ -193,7 +196,7 @@ fn slower_than_others(survey: &Survey, one: &Seen<'_>) -> Option<String> {
     let others = seen.iter().filter(|it| it.id != one.id).filter_map(mean_sync).reduce(f64::max)?;
     (own >= OUTLIER_SECONDS.max(others * OUTLIER_FACTOR)).then(|| {
         format!(
-            "a WAL sync takes {:.1} ms on average, against at most {:.1} ms \
+            "a WAL sync takes {:.1} ms on average, compared with at most {:.1} ms \
                 on the other members",
             own * 1e3,
             others * 1e3
@@ -213,7 +216,8 @@ fn slow_disk(survey: &Survey, one: &Seen<'_>) -> Option<Finding> {
         let slow = all - fast;
         if slow >= MIN_SLOW_OPERATIONS && slow > all / 100.0 {
             evidence.push(format!(
-                "{slow} of {all} {what} since the member started took over {limit} s"
+                "{slow} of {all} {what} took longer than {limit} s (counted since the \
+                 member started)"
             ));
         }
     }
@@ -329,7 +333,7 @@ fn history(survey: &Survey, usage: &Usage<'_>) -> Option<Finding> {
     if !matters && (usage.compacted > 0 || retention.is_none()) {
         return None;
     }
-    let summary = "Nothing compacts the history, so the data grows with every write.";
+    let summary = "The MVCC history is not being compacted, so the data grows with every write.";
     let finding = Finding::new(Severity::warning_if(matters), "history", summary)
         .evidence([format!("revisions kept: {kept}; keys: {keys}; {}", usage.describe())]);
     let finding = if matters { usage.with_compaction(survey, finding) } else { finding };
@@ -410,7 +414,8 @@ fn alarms(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
 fn frozen(survey: &Survey) -> Finding {
     let summary = "The cluster is frozen for a migration, so it refuses writes.";
     let finding = Finding::new(Severity::Critical, "frozen", summary)
-        .evidence(["`etcdctl freeze` has raised an alarm on purpose; it does not indicate damage"
+        .evidence(["`etcdctl freeze` has raised an alarm on purpose, to block writes; it does \
+        not indicate damage"
             .to_owned()])
         .advice(
             "If a new cluster has taken over, point the clients to the new \

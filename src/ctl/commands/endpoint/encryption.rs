@@ -20,10 +20,11 @@ const METRIC: &str = "etcd_rs_encryption_at_rest{master_key_id=\"";
 
 pub(crate) static COMMAND: Command = Command {
     run: Some(|_, parsed, environment| block_on(encryption(parsed, environment))),
-    description: "Prints for each endpoint whether its store is encrypted, and the ID of the \
-         master key.\nAfter a key change, a member rewrites its store before serving \
-         clients, so no data in the\nstore is encrypted with an old key.\nBackups and \
-         old data in the subdirectory `set-aside` are not checked.",
+    description: "Prints for each endpoint whether its store is encrypted, and the ID of the\n\
+                  master key. After a key change, a member rewrites its store before serving\n\
+                  clients, so no data in the store is encrypted with an old key. The command\n\
+                  checks neither backups nor the old copies of the store in the data directory's\n\
+                  subdirectory `set-aside`.",
     example: "endpoint encryption --cluster -w table",
     ..command(
         "endpoint encryption",
@@ -78,7 +79,7 @@ async fn master_key_id(session: &Session, endpoint: &str) -> Result<Option<Strin
                 let member = MemberId(response.header.unwrap_or_default().member_id);
                 eprintln!(
                     "{endpoint} is a proxy, so only member {member} was asked: to see all \
-                     members, pass their own addresses in --endpoints"
+                     members, pass each member's client URL in --endpoints"
                 );
             }
             response.master_key_id
@@ -94,7 +95,10 @@ async fn master_key_id(session: &Session, endpoint: &str) -> Result<Option<Strin
 /// Earlier releases name their master key only among their metrics.
 async fn from_metrics(client: &Client) -> Result<String, String> {
     let page = client.page("/metrics").await.map_err(|why| {
-        format!("the server is a Go etcd or an earlier release, and GET /metrics failed: {why}")
+        format!(
+            "the server does not report its master key over gRPC, and the fallback to GET \
+            /metrics failed: {why}"
+        )
     })?;
     let id = page.lines().find_map(|line| Some(line.strip_prefix(METRIC)?.rsplit_once("\"}")?.0));
     Ok(id

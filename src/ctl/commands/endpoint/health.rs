@@ -22,7 +22,8 @@ use etcd_proto::health::health_check_response::ServingStatus;
 
 pub(crate) static COMMAND: Command = Command {
     run: Some(|_, parsed, environment| block_on(health(parsed, environment))),
-    description: "Reads a key through each endpoint. The exit code is 1 if one of them is unhealthy.",
+    description: "Reads a key through each endpoint. The exit code is 1 if any endpoint is\n\
+                  unhealthy.",
     example: "endpoint health --cluster",
     ..command("endpoint health", "[flags]", "Checks the health of the endpoints")
 };
@@ -80,7 +81,8 @@ async fn hint_at_quorum(client: &Client, endpoint: &str) {
     let status = tokio::time::timeout(STATUS_TIMEOUT, maintenance.status(StatusRequest {})).await;
     if matches!(status, Ok(Ok(_))) {
         eprintln!(
-            "hint: {endpoint}: the member responds, but no quorum has confirmed the read in time; \
+            "hint: {endpoint}: the member responds, but the test read timed out waiting \
+             for a quorum; \
              check that more than half of the members are running"
         );
     }

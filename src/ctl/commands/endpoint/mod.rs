@@ -48,7 +48,8 @@ async fn members(session: &Session) -> Result<Vec<String>, Failure> {
         })?;
     for member in response.members.iter().filter(|member| member.client_ur_ls.is_empty()) {
         eprintln!(
-            "hint: member {:x} at {} is left out: it has not started yet, or still runs the Go etcd",
+            "hint: member {:x} at {} is left out because it has no client URL: the member has \
+             not started yet, or still runs the Go etcd",
             member.id,
             member.peer_ur_ls.join(",")
         );

@@ -14,10 +14,10 @@ use etcd_proto::etcdserverpb::StatusRequest;
 
 pub(crate) static COMMAND: Command = Command {
     run: Some(|_, parsed, environment| block_on(status(parsed, environment))),
-    description: "Prints for each endpoint: endpoint, ID, version, db size, is leader, is learner, raft\n\
-                  term, raft index, raft applied index, errors. The table also shows when the\n\
-                  certificate of a server reached by TLS expires. With --emulated-version=3.7 the\n\
-                  columns are the sixteen of etcd 3.7.",
+    description: "Prints for each endpoint: endpoint, ID, version, db size, is leader, is\n\
+                  learner, raft term, raft index, raft applied index, errors. The table also\n\
+                  shows when the certificate of a server reached by TLS expires. With\n\
+                  --emulated-version=3.7 the output has the same 16 columns as in etcd 3.7.",
     example: "endpoint status --cluster -w table",
     ..command("endpoint status", "[flags]", "Prints the status of the endpoints")
 };

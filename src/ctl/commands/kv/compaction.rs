@@ -16,8 +16,9 @@ pub(crate) static COMMAND: Command = Command {
     flags: &[PHYSICAL.spec],
     run: Some(|_, parsed, environment| block_on(compaction(parsed, environment))),
     example: "compaction 1000",
-    description: "Older revisions can no longer be read or watched.\n\
-                  The current value of every key stays. `endpoint status -w json` shows revisions.",
+    description: "After a compaction, older revisions can no longer be read or watched. Every\n\
+                  key keeps its current value. `endpoint status -w json` shows the current\n\
+                  revision.",
     ..command(
         "compaction",
         "[options] <revision> [flags]",

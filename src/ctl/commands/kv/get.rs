@@ -27,7 +27,7 @@ flags! { FLAGS + [CONSISTENCY, FROM_KEY, PREFIX, STREAM];
     MIN_CREATE_REV: i64 = "min-create-rev", "minimum create revision of the keys";
     MIN_MOD_REV: i64 = "min-mod-rev", "minimum modification revision of the keys";
     ORDER: String = "order", "order of results: ASCEND (default) or DESCEND";
-    PRINT_VALUE_ONLY: bool = "print-value-only", "print only values (simple format only)";
+    PRINT_VALUE_ONLY: bool = "print-value-only", "omit the keys (requires -w simple)";
     REV: i64 = "rev", "kv revision to read at";
     SORT_BY: String = "sort-by", "sort target: CREATE, KEY, MODIFY, VALUE or VERSION";
 }
@@ -36,7 +36,7 @@ pub(crate) const CONSISTENCY: Flag<String> =
     Flag::new("consistency", "linearizable (l) or serializable (s)").default("l");
 /// The `--stream` flag of `get`, which is not accepted inside a transaction.
 pub(crate) const STREAM: Flag<bool> =
-    Flag::new("stream", "receive the keys in chunks (etcd 3.7 and etcd in Rust)");
+    Flag::new("stream", "receive the keys in chunks; the server must be etcd 3.7 or etcd in Rust");
 
 pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,

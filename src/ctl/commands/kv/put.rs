@@ -16,8 +16,8 @@ use etcd_cli::print::KvResponse;
 use etcd_proto::etcdserverpb::PutRequest;
 
 flags! { pub(super) FLAGS;
-    IGNORE_LEASE: bool = "ignore-lease", "update the key with its current lease";
-    IGNORE_VALUE: bool = "ignore-value", "update the key with its current value";
+    IGNORE_LEASE: bool = "ignore-lease", "keep the key's current lease";
+    IGNORE_VALUE: bool = "ignore-value", "keep the key's current value";
     LEASE: String = "lease", "lease ID (in hexadecimal) to attach to the key", default("0");
     PREV_KV: bool = "prev-kv", "print the previous key-value pair";
 }

@@ -30,16 +30,17 @@ pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(txn(parsed, environment))),
     example: "txn < changes",
-    description: "Reads a transaction from standard input: compares, success requests for when all of them\n\
-                  hold, and failure requests for when one does not. An empty line ends each part:\n\n    \
+    description: "Reads a transaction from standard input in three parts: the comparisons, the\n\
+                  requests to run if all comparisons are true, and the requests to run\n\
+                  otherwise. An empty line ends each part:\n\n    \
                   mod(\"colour\") = \"7\"\n    \
                   value(\"shape\") = \"round\"\n\n    \
                   put colour green\n    \
                   get shape\n\n    \
                   get colour\n\n\
-                  Compares take version, create, mod (revisions), value or lease (in hex) of a key, and\n\
-                  =, !=, < or >; key and value go in double quotes. Requests are get, put and del with\n\
-                  their flags.",
+                  A comparison tests a key's version, create (revision), mod (revision), value\n\
+                  or lease (in hex) with =, !=, < or >. Put keys and values in double quotes.\n\
+                  Requests are get, put and del with their flags.",
     ..command("txn", "[options] [flags]", "Processes all requests in one transaction")
 };
 

@@ -34,10 +34,10 @@ flags! { FLAGS + [ADVERTISE, INITIAL_CLUSTER, TOKEN, NAME, NEW_WAL_DIR, KEY];
     DROP_V2_AUTH: bool = "drop-v2-auth",
         "skip users and roles of API version 2 instead of failing";
     V2_ENDPOINTS: Vec<String> = "v2-endpoints",
-        "HTTP URLs of the members, if different from --endpoints";
+        "URLs of the old cluster's v2 API, if different from --endpoints";
     V2_HIDDEN: Vec<String> = "v2-hidden",
-        "paths of all hidden v2 keys and directories (names that begin with _) to import";
-    V2_USER: String = "v2-user", "root:PASSWORD of API version 2, if its authentication is enabled";
+        "hidden v2 paths to import; list every key and directory whose name begins with _";
+    V2_USER: String = "v2-user", "v2 login as root:PASSWORD, if v2 authentication is enabled";
 }
 
 pub(crate) static COMMAND: Command = Command {
@@ -125,14 +125,15 @@ fn summarize(followed: &Followed, data_dir: &Path) -> Result<(), Failure> {
     }
     if let Some(index) = followed.v2_index {
         eprintln!(
-            "API version 2 was imported up to index {index}; the old cluster still accepts v2 \
-             writes, which would be lost: stop the old members before v2 clients resume"
+            "the data of API version 2 was imported up to index {index}. The old cluster still \
+             accepts v2 writes, but they are no longer copied: stop the old members before v2 \
+             clients resume"
         );
     }
     print_carried(&followed.carried);
     show(
         format!(
-            "Took over revision {} with {} leases and {} users into {}\n",
+            "Copied the cluster at revision {} with {} leases and {} users into {}\n",
             followed.revision,
             followed.leases,
             followed.users,
@@ -180,9 +181,9 @@ impl Report<'_> {
                  and hands over to the new cluster",
                 self.endpoints.join(",")
             ),
-            Step::Completes => {
-                "the old cluster has stopped writing; completing the new data directory".to_owned()
-            }
+            Step::Completes => "the old cluster no longer accepts writes; completing the new \
+                 data directory"
+                .to_owned(),
         };
         let now = Instant::now();
         let is_frequent = matches!(step, Step::Receives { .. } | Step::Follows { .. });

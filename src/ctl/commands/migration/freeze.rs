@@ -21,8 +21,9 @@ pub(crate) static COMMAND: Command = Command {
     run: Some(|_, parsed, environment| block_on(freeze(parsed, environment))),
     description: "Makes a cluster refuse all writes until `etcdctl alarm disarm`. Reads and watches continue, and no\n\
                   lease expires. Every `etcdctl follow` of this cluster then completes its data directory.\n\n\
-                  If any follow process is running, the follow process of each new member must report that it is\n\
-                  ready within --command-timeout. Otherwise the cluster keeps accepting writes.\n\n\
+                  During a migration, the command first waits up to --command-timeout for the\n\
+                  follow process of every new member to be ready. If that wait times out, the\n\
+                  cluster keeps accepting writes.\n\n\
                   The Go etcd still accepts writes of API version 2: stop those clients first.",
     example: "freeze --endpoints=https://10.0.0.1:2379",
     ..command(
@@ -71,7 +72,8 @@ async fn check_followers(session: &Session, limit: Duration) -> Result<(), Failu
     let text = format!(
         "not all follow processes are ready, so the cluster still accepts writes: run `etcdctl \
          follow` with the same --initial-cluster for each new member, and wait for its line \
-         \"Ready at revision\". An abandoned migration is forgotten {ANNOUNCEMENT_TTL} seconds \
+         \"Ready at revision\". An abandoned migration stops blocking this command \
+         {ANNOUNCEMENT_TTL} seconds \
          after its last follow process stops; --force skips this check"
     );
     Err(Failure::new(ExitKind::Error, text))
@@ -86,8 +88,8 @@ fn describe(Followers { ready, missing }: &Followers) -> String {
     }
     let numbers: Vec<String> = missing.iter().map(u8::to_string).collect();
     format!(
-        "{text}; not ready: number {} of the new members (counting the names in \
-         --initial-cluster in alphabetical order)",
+        "{text}; not ready: number {} in the alphabetically sorted list of member names from \
+         --initial-cluster",
         numbers.join(", ")
     )
 }

@@ -54,14 +54,14 @@ flags! { FLAGS;
     NO_DEST_PREFIX: bool = "no-dest-prefix",
         "mirror to the root of the destination, without the prefix";
     PREFIX: String = "prefix", "key-value prefix to mirror";
-    REV: i64 = "rev", "revision to start from, instead of a copy of all keys";
+    REV: i64 = "rev", "mirror changes from this revision on, and skip the initial copy of all keys";
 }
 
 pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(make_mirror(parsed, environment))),
-    description: "Copies all keys and then every change, until it is stopped. Prints how many keys it\n\
-                  has copied every 30 seconds. Leases are not copied.",
+    description: "Copies all keys and then every change, until it is stopped. Every 30 seconds,\n\
+                  prints the number of keys copied so far. Leases are not copied.",
     example: "make-mirror --prefix=/config/ https://10.0.1.1:2379 --dest-cacert=other.crt",
     ..command("make-mirror", "[options] <destination> [flags]", "Mirrors keys to another cluster")
 };

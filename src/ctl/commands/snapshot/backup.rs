@@ -33,7 +33,8 @@ const CHECK_BYTES: u64 = 4 << 20;
 const HEADER_BYTES: u64 = 4096;
 const OVERHEAD_DIVISOR: u64 = 2048;
 const WITHOUT_TRUST: &str = "the backup has the data, but not the CA certificates and revocations \
-                             that `etcd recover --root-key` needs: the member cannot read them";
+                             that `etcd recover --root-key` needs: the member cannot read \
+                             its CA files";
 pub(super) const SETTINGS: &str = "/etc/etcd/backup.conf";
 
 pub(super) const KEEP: Flag<u64> = Flag::new("keep", "how many backups are kept").default("7");
@@ -53,9 +54,9 @@ flags! { FLAGS + [KEEP, MAX_DISK_PERCENT, ENCRYPT_TO, PLAINTEXT];
 pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(run(parsed, environment))),
-    description: "Saves a snapshot of the first endpoint as etcd-TIME.db, removes the oldest files named that way,\n\
-                  and records the new backup in the cluster. From then on `etcdctl doctor` expects a backup every\n\
-                  day.",
+    description: "Saves a snapshot of the first endpoint as etcd-TIME.db, removes the oldest\n\
+                  etcd-TIME.db files, and records the new backup in the cluster. From then on\n\
+                  `etcdctl doctor` expects a backup every day.",
     example: "snapshot backup /backup/etcd --keep 14",
     ..command(
         "snapshot backup",
@@ -100,7 +101,8 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         return Err(Failure::new(
             ExitKind::Error,
             format!(
-                "nothing was saved, because the member encrypts its data at rest: pass \
+                "nothing was saved, because the member encrypts its data at rest and the backup \
+                 would be unencrypted: pass \
              --encrypt-to or --plaintext; for etcd-backup.timer set BACKUP_ENCRYPT_TO or \
              BACKUP_PLAINTEXT=true in {SETTINGS}"
             ),
@@ -150,8 +152,8 @@ fn unusable(dir: &Path, error: &io::Error) -> Failure {
 fn advise_login(mut failure: Failure) -> Failure {
     if let Some(text) = failure.message.as_mut().filter(|text| text.contains("auth: ")) {
         *text += &format!(
-            "; the user needs the role etcd:snapshot, and etcd-backup.timer takes its login from \
-             {SETTINGS}"
+            "; the user needs the role etcd:snapshot; for etcd-backup.timer, set the \
+             credentials in {SETTINGS}"
         );
     }
     failure
@@ -258,7 +260,13 @@ impl Backups {
         if kept.after < self.kept.min(sizes.len()) {
             self.kept = kept.after;
             let count = (kept.after + 1).to_string();
-            log("warn", &[("msg", "fewer backups are kept, for lack of space"), ("kept", &count)]);
+            log(
+                "warn",
+                &[
+                    ("msg", "fewer backups are kept than requested: low disk space"),
+                    ("kept", &count),
+                ],
+            );
         }
         self.remove_after(kept.during)
             .map_err(|error| format!("cannot remove an old backup: {error}"))

@@ -39,7 +39,8 @@ pub(super) static RESTORE: Command = Command {
     run: Some(|command, parsed, environment| {
         run_deprecated(utl::restore, command, parsed, environment)
     }),
-    description: "The same as `etcdutl snapshot restore`. Since 3.6, the Go etcd has it only in etcdutl.",
+    description: "The same as `etcdutl snapshot restore`. Since 3.6, the Go etcd has this\n\
+                  command only in etcdutl.",
     example: "snapshot restore backup.db --data-dir /var/lib/etcd",
     ..command(
         "snapshot restore",
@@ -58,7 +59,8 @@ pub(super) static STATUS: Command = Command {
             environment,
         )
     }),
-    description: "The same as `etcdutl snapshot status`. Since 3.6, the Go etcd has it only in etcdutl.",
+    description: "The same as `etcdutl snapshot status`. Since 3.6, the Go etcd has this command\n\
+                  only in etcdutl.",
     example: "snapshot status backup.db -w table",
     ..command(
         "snapshot status",

@@ -15,7 +15,7 @@ pub(super) fn cap_busiest(summary: &Summary, order: Order) -> (&'static str, Str
         }
         ("", "") => {
             let text = "The busiest client has no user or certificate, so `etcdctl limit set` \
-                 cannot limit it.";
+                cannot limit that client.";
             return (text, String::new());
         }
         ("", certificate) => ("certificate", certificate),

@@ -42,7 +42,7 @@ flags! { FLAGS;
     DEPTH: u64 = "depth", "number of levels by which keys are grouped into prefixes", default("2");
     INTERVAL: Duration = "interval", "time over which rates are measured", default("1s");
     LIMIT: u64 = "limit",
-        "maximum rows of each list; 0 fits the screen, or prints 10 in non-interactive output";
+        "maximum rows per list; 0 means as many as fit the screen (10 if not interactive)";
     ONCE: bool = "once", "print one measurement and exit";
     SEPARATOR: String = "separator", "separator between the levels of a key", default("/");
 }
@@ -52,14 +52,12 @@ pub(crate) static COMMAND: Command = Command {
     arguments: Arguments::None,
     min_prefix: 2,
     run: Some(|_, parsed, environment| block_on(run(parsed, environment))),
-    description: "Shows requests and bytes per second in the whole cluster: by client, method, \
-                  prefix and key,\n\
-                  with members, watchers and leases. It also shows the `etcdctl limit set` \
-                  command that caps the\n\
+    description: "Shows requests and bytes per second in the whole cluster: by client, method, prefix and key,\n\
+                  with members, watchers and leases. It also shows the `etcdctl limit set` command that caps the\n\
                   busiest client. With authentication it needs the root role.\n\n\
-                  Keys: q quits, p pauses, s changes the order, Tab shows the next list alone.\n\
-                  With --once, with -w json or -w table, or without a terminal, it prints one \
-                  interval and exits.",
+                  Press q to quit, p to pause, s to change the sort order, and Tab to view the\n\
+                  lists one at a time. With --once, with -w json or -w table, or without a\n\
+                  terminal, it prints one interval and exits.",
     example: "top",
     ..command("top", "[flags]", "Shows the busiest clients, methods, prefixes and keys, live")
 };

@@ -213,8 +213,8 @@ impl<'a> Sources<'a> {
         match source.position() {
             Some(position) if position.member == member.id => Some(state),
             Some(_) if is_advertised && state.is_reachable() => Some(State::Down(format!(
-                "the client URL {} connects to another member than expected; add this \
-                 member's own address to --endpoints",
+                "the client URL {} leads to another member; add an address that reaches this \
+                 member directly to --endpoints",
                 source.url
             ))),
             // An endpoint that has yet to respond may turn out to be any member.
@@ -237,7 +237,8 @@ impl<'a> Sources<'a> {
                     return Failure::new(ExitKind::Error, text);
                 }
                 State::Unsupported => {
-                    "a Go etcd, an older release or a proxy does not report client activity"
+                    "the server does not report client activity: it is a Go etcd, an older \
+                     release or a proxy"
                 }
                 State::Down(reason) => reason.as_str(),
                 _ => "no response",

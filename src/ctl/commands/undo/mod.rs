@@ -29,7 +29,7 @@ flags! { FLAGS + [TO_REVISION, TO_TIME, ARCHIVE, IDENTITY, TIMELINE, SCRATCH_DIR
     DRY_RUN: bool = "dry-run", "only show what would change";
     FORCE: bool = "force", "overwrite keys that conflict";
     RESTORE_EXPIRED: bool = "restore-expired",
-        "restore keys whose lease has expired or was revoked; the keys get no lease";
+        "also restore keys whose lease expired or was revoked, as keys without a lease";
     YES: bool = "yes", "do not prompt for confirmation", short('y');
 }
 
@@ -125,7 +125,8 @@ async fn apply(undo: &Undo, plan: Plan, style: Style) -> Result<(), Failure> {
     let report = move |done| progress.update(|| format!("changed {done} of {all} keys"));
     if let Err(error) = undo::apply(undo, plan.changes, &mut applied, report).await {
         let text = format!(
-            "{error}; at least {} of {} changed: fix the error, and run the command again \
+            "{error}; at least {} of {} changed before this error. Fix the cause, and run the \
+             command again \
              to revert the remaining keys",
             applied.changed,
             keys(all)
@@ -147,7 +148,7 @@ async fn apply(undo: &Undo, plan: Plan, style: Style) -> Result<(), Failure> {
         (conflicts, 0) => {
             format!(
                 "did not revert {} because of conflicts with later changes or active leases; \
-                 --force overwrites them",
+                 --force overwrites the conflicting keys",
                 keys(conflicts)
             )
         }

@@ -134,7 +134,7 @@ fn left(left: &[(Bytes, Reason)]) -> [List<'_>; 3] {
     [
         list(
             "conflicts",
-            " in conflict, modified later or attached to an active lease (see --force)",
+            " in conflict: either modified later or attached to an active lease (see --force)",
             Reason::Conflict,
         ),
         list("expired", " whose lease has ended (see --restore-expired)", Reason::Expired),

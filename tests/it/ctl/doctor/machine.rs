@@ -188,7 +188,12 @@ async fn the_machine_of_a_dead_member_shows_the_cluster_and_its_lost_data() {
         let service = finding(report, "service", "has no data");
         service.is_some_and(|service| advised(&service, "rejoin") == "etcd rejoin")
             && report["summary"].to_string().contains("2 of 3")
-            && finding(report, "history", "a restart now interrupts the quorum").is_some()
+            && finding(
+                report,
+                "history",
+                "if you restart a member now, the cluster has no quorum until that member is back",
+            )
+            .is_some()
     });
     fs::rename(data.with_extension("away"), &data).unwrap();
     cluster.restart(2).await;
