@@ -13,27 +13,28 @@
 # Human-readable name of this member, as in --initial-cluster.
 #name: default
 
-# Data directory, accessible to its owner only; empty means NAME.etcd in the working directory.
+# Path to the data directory, which only its owner should be able to access. Defaults to NAME.etcd
+# in the working directory.
 #data-dir: ""
 
-# Directory for a new store if --data-dir is empty; the container image sets it. While it is empty,
-# a store in its parent or in NAME.etcd is used instead.
+# Data directory to use if --data-dir is not set; the container image sets this flag. If this
+# directory is empty, but its parent directory or NAME.etcd contains etcd data, etcd uses that data
+# instead.
 #default-data-dir: ""
 
-# Dedicated directory of the write-ahead log (WAL). Every write waits for the WAL, so it is best
-# kept on a disk of its own.
+# Dedicated directory for the write-ahead log (WAL). Every write waits for the WAL, so a separate
+# disk is best.
 #wal-dir: ""
 
-# Interval at which the member reads its store slowly in the background, in order to find damage; 0
-# is never.
+# Interval between background checks of the member's files for corruption; 0 disables the checks.
 #scrub-interval: 24h0m0s
 
-# Convert a data directory of the Go etcd at start, and keep its files; if false, refuse such a
-# directory.
+# At startup, convert a data directory that the Go etcd wrote, and keep the original files. If
+# false, refuse to start on such a directory.
 #convert-data-dir: true
 
-# File outside the data directory in which the member records its cluster. With it, a machine that
-# has been a member never starts with an empty store by itself.
+# File outside the data directory that records which cluster this member belongs to. If the data
+# directory is lost, this file stops etcd from bootstrapping an empty cluster.
 #member-file: ""
 
 # URLs to listen on for clients: http, https, unix or unixs, with an IP address or localhost;
@@ -46,15 +47,15 @@
 # URLs to listen on for other members (peers).
 #listen-peer-urls: http://localhost:2380
 
-# More URLs to listen on, for /metrics and the health endpoints.
+# Additional URLs that serve /metrics and the health endpoints.
 #listen-metrics-urls: ""
 
-# Space quota in bytes; above it an alarm is raised and only reads and deletes are accepted. 0 is 2
-# GiB, negative is no limit.
+# Space quota in bytes. Above the quota, etcd raises an alarm and accepts only reads and deletes. 0
+# means 2 GiB; a negative value disables the quota.
 #quota-backend-bytes: 0
 
-# Memory that sizes all caches and the budgets for clients, such as 512MiB. If empty, it is the
-# limit of the cgroup, or else the memory of the machine.
+# Amount of memory from which etcd derives the sizes of its caches and client buffers, such as
+# 512MiB. Defaults to the cgroup's memory limit, or else to the machine's memory.
 #memory-limit: ""
 
 # Maximum number of operations in one transaction.
@@ -66,34 +67,36 @@
 # Maximum number of concurrent streams on one client connection; 0 is no limit.
 #max-concurrent-streams: 4294967295
 
-# Minimum interval between pings of a gRPC client. Faster clients are disconnected; over TLS only on
-# a port that serves no HTTP.
+# Minimum interval between a gRPC client's pings. Clients that ping more often are disconnected.
+# With TLS, the limit applies only to ports that serve gRPC alone.
 #grpc-keepalive-min-time: 5s
 
-# Interval between the server's pings to an idle client; 0 resets it and the timeout to their
-# defaults.
+# Interval between the server's pings to an idle client. 0 selects the defaults for both this flag
+# and --grpc-keepalive-timeout.
 #grpc-keepalive-interval: 2h0m0s
 
-# Timeout for a client's response to a ping, after which it is disconnected; 0 resets it and the
-# interval to their defaults.
+# Time to wait for the response to a ping before disconnecting the client. 0 selects the defaults
+# for both this flag and --grpc-keepalive-interval.
 #grpc-keepalive-timeout: 20s
 
 socket-options:
-  # Set SO_REUSEPORT on listeners, which allows a port that is already in use.
+  # Set SO_REUSEPORT on listeners, so that etcd can bind a port that is already in use.
   #reuse-port: false
-  # Set SO_REUSEADDR on listeners, which allows an address in TIME_WAIT.
+  # Set SO_REUSEADDR on listeners, so that etcd can bind an address in TIME_WAIT.
   #reuse-address: false
 
-# Number of committed entries that triggers a snapshot. 64 MiB of entries also trigger one.
+# Number of committed entries that triggers a snapshot. etcd also takes a snapshot after 64 MiB of
+# entries.
 #snapshot-count: 100000
 
-# Log entries kept after a snapshot for slow followers to catch up, at most 32 MiB of them.
+# Log entries kept after a snapshot for slow followers to catch up, limited to 32 MiB in total.
 #snapshot-catchup-entries: 5000
 
 # Heartbeat interval in milliseconds.
 #heartbeat-interval: 100
 
-# Milliseconds without a heartbeat until an election; at least five heartbeat intervals.
+# Time in milliseconds that a follower waits for a heartbeat before starting an election. Must be at
+# least five heartbeat intervals.
 #election-timeout: 1000
 
 # ---- Clustering ----------------------------------------------------------------------------------
@@ -101,40 +104,43 @@ socket-options:
 # Client URLs of this member to advertise to clients and members; host names are allowed.
 #advertise-client-urls: http://localhost:2379
 
-# Peer URLs of this member to advertise to other members; they determine its member ID.
+# Peer URLs of this member to advertise to other members; the member ID is derived from these URLs.
 #initial-advertise-peer-urls: http://localhost:2380
 
-# Initial cluster configuration, name=url,name=url; follows from --name when only that is given.
-# Ignored once the member has data.
+# Initial members of the cluster, as name=url,name=url. If you set only --name, the default uses
+# that name. Ignored once the member has data.
 #initial-cluster: default=http://localhost:2380
 
-# Use new to bootstrap a cluster, or existing to join one to which this member has been added.
+# Use new to bootstrap a cluster, or existing to join a cluster to which this member has been added.
 # Ignored once the member has data.
 #initial-cluster-state: new
 
-# Initial cluster token; clusters with different tokens have different IDs and never mix.
+# Token that distinguishes this cluster during bootstrap. Clusters with different tokens have
+# different IDs, and reject each other's members.
 #initial-cluster-token: etcd-cluster
 
 # Run an additional election phase (pre-vote), so that a returning member does not disrupt the
 # leader.
 #pre-vote: true
 
-# Elect a new leader before the election timeout when a quorum finds its connections to the leader
-# closed and refused. Turn it off if a proxy between the members may restart.
+# Elect a new leader without waiting for the election timeout when a quorum of members see that the
+# leader has closed its connections and refuses new connections. Disable this setting if members
+# connect through a proxy that may restart.
 #early-election: true
 
-# Force a new one-member cluster from this member's data. Use it when the quorum is lost for good.
+# Force a new one-member cluster from this member's data. Use this only when the quorum is
+# permanently lost.
 #force-new-cluster: false
 
-# At start, rejoin the cluster if this member has lost its data, was removed or has new peer URLs;
-# wait for the other members if need be.
+# At startup, rejoin the cluster automatically if this member has lost its data, was removed or has
+# new peer URLs. The member waits until the other members are available.
 #auto-rejoin: false
 
-# Set a damaged store aside and rejoin the cluster, once a healthy quorum runs without this member.
-# --auto-rejoin includes this.
+# If this member's data is corrupted, move the data aside and rejoin the cluster, once the other
+# members have a healthy quorum. Implied by --auto-rejoin.
 #rejoin-on-damage: false
 
-# Stay a learner that is never promoted, as a copy of the cluster in a second site.
+# Run as a standby: a learner that is never promoted and keeps a copy of the data at a second site.
 #standby: false
 
 # Reject membership changes that would cause quorum loss.
@@ -159,7 +165,7 @@ discovery-config:
   # Discovery token of the cluster to bootstrap.
   #token: ""
   client:
-    # Endpoints of the etcd that is the discovery service.
+    # Endpoints of the etcd cluster that acts as the discovery service.
     #endpoints: []
     # Timeout for dialing the discovery service.
     #dial-timeout: 2s
@@ -186,12 +192,12 @@ discovery-config:
       # Password of --discovery-user.
       #password: ""
 
-# What to do if the discovered cluster is full: proxy (serve as its proxy) or exit. If unset, a
-# server with --discovery-token exits.
+# What etcd does if discovery finds that the cluster already has all its members: proxy (run as a
+# proxy for the cluster) or exit. With --discovery-token, the default is exit.
 #discovery-fallback: proxy
 
-# Run as a proxy, not a member, of the cluster that --initial-cluster or discovery names; readonly
-# refuses writes.
+# Run as a proxy instead of a member. The proxy finds the cluster through --initial-cluster or
+# discovery; readonly rejects writes.
 #proxy: "off"
 
 # Interval in milliseconds at which a proxy refreshes its list of members.
@@ -200,25 +206,28 @@ discovery-config:
 # Timeout in milliseconds for a proxy to dial a member.
 #proxy-dial-timeout: 1000
 
-# This member's Kubernetes StatefulSet; --name is its pod. The member then bootstraps, joins,
-# rejoins and leaves its cluster by itself, and needs no --initial-cluster.
+# Name of the Kubernetes StatefulSet that runs this member; --name must be the pod's name. The
+# member then bootstraps, joins, rejoins and leaves the cluster automatically, without
+# --initial-cluster.
 #statefulset: ""
 
 # Directory with the token, the CA certificate and the namespace for the Kubernetes API.
 #statefulset-service-account-dir: /var/run/secrets/kubernetes.io/serviceaccount
 
-# The Secret whose CAs issue and renew the pod's certificates, in the files that the TLS settings
-# name. The first pod of a new cluster fills an empty Secret.
+# Secret with the CAs that sign the pod's certificates. The pod writes and renews the certificates
+# at the paths in the TLS settings. If the Secret is empty, the first pod of a new cluster creates
+# the CAs.
 #statefulset-ca-secret: ""
 
-# Secrets in which the pods keep a client certificate, user=secret,user=secret.
+# Secrets in which the pods store and renew client certificates, as user=secret,user=secret.
 #statefulset-client-secrets: []
 
-# The ConfigMap with users and roles. The pod applies them and enables authentication before it
-# serves clients, and again when they change.
+# ConfigMap that declares users and roles. The pod applies the ConfigMap and enables authentication
+# before serving clients, and also applies later changes.
 #statefulset-auth-config-map: ""
 
-# Secrets without which Kubernetes starts no pod; etcdctl doctor reports one that is missing.
+# Names of the Kubernetes Secrets that the pods must mount to start. `etcdctl doctor` reports any of
+# these Secrets that is missing.
 #statefulset-mounted-secrets: []
 
 # Host names and addresses for the server certificate, besides those of --advertise-client-urls and
@@ -231,7 +240,7 @@ discovery-config:
 # ---- Security ------------------------------------------------------------------------------------
 
 # Origins that browsers may call from (CORS); * allows all. If unset, a member that was converted
-# from etcd 3.3 allows none.
+# from etcd 3.3 allows no origins.
 #cors: "*"
 
 # Acceptable host names of plaintext HTTP requests; * or empty allows all.
@@ -250,8 +259,8 @@ client-transport-security:
   #allowed-cn: []
   # Allowed SAN host names of client certificates.
   #allowed-hostname: []
-  # Serve clients with a generated, self-signed certificate if none is given. It encrypts but does
-  # not authenticate.
+  # Serve clients with a generated, self-signed certificate if none is given. Such a certificate
+  # encrypts traffic but does not authenticate the server.
   #auto-tls: false
 
 ClientTLSInfo:
@@ -287,7 +296,7 @@ PeerTLSInfo:
 # Minimum TLS version: TLS1.2 or TLS1.3.
 #tls-min-version: TLS1.2
 
-# Maximum TLS version: TLS1.2 or TLS1.3; empty is the newest.
+# Maximum TLS version: TLS1.2 or TLS1.3; defaults to the newest supported version.
 #tls-max-version: ""
 
 # Allowed TLS 1.2 cipher suites by their IANA names; empty allows all that are supported.
@@ -299,25 +308,27 @@ PeerTLSInfo:
 # Refuse to start if a URL to listen on or to advertise is plaintext http.
 #require-tls: false
 
-# Accept private keys and data that other users can read. If unset, such keys get a warning and the
-# data directory is changed to mode 0700; true leaves the directory as it is; false refuses both, as
-# the packaged service does.
+# Whether to accept private keys and a data directory that other users can read. If unset, etcd
+# warns about such keys and changes the data directory to mode 0700. If true, etcd leaves the
+# directory unchanged. If false, as in the packaged service, etcd refuses to start with such
+# permissions.
 #allow-loose-modes: true
 
-# Directory made by `etcd cert`. Settings that are not given follow from it: client and peer
-# certificates, certificate authentication, and https on localhost. As a flag or variable it also
-# selects the etcd.conf.yml beside the directory, if there is one.
+# Certificate directory created by `etcd cert`. By default, etcd then uses the client and peer
+# certificates in this directory, requires certificate authentication, and uses https URLs on
+# localhost. If you set this as a flag or variable, etcd also reads any etcd.conf.yml next to the
+# directory.
 #pki-dir: ""
 
 # Disable core dumps, ptrace and new privileges. Where the kernel has Landlock, also forbid running
-# programs and writing outside the server's directories. Turn it off to debug.
+# programs and writing outside the server's directories. Disable this setting to attach a debugger.
 #harden-process: true
 
 # Type of the authentication tokens: simple, or jwt with its options, such as
 # jwt,sign-method=ES256,priv-key=FILE,pub-key=FILE,ttl=5m. Changed key files are reloaded.
 #auth-token: simple
 
-# Seconds after its last use at which a simple token expires.
+# Number of seconds after which an unused simple token expires.
 #auth-token-ttl: 300
 
 # Cost of the bcrypt algorithm that hashes passwords, 4 to 31; each step doubles the work.
@@ -328,11 +339,12 @@ PeerTLSInfo:
 # v2 plugin.
 #encryption-key: ""
 
-# Earlier master keys, written like --encryption-key, which only decrypt. Without --encryption-key
-# the data is rewritten in plaintext.
+# Previous master keys, used only to decrypt, in the same format as --encryption-key. If
+# --encryption-key is not set, etcd rewrites the data in plaintext.
 #encryption-old-keys: []
 
-# How long the start waits for a key service to be ready, and for each of its responses.
+# How long etcd waits at startup for the KMS plugin to be ready, and for each response from the
+# plugin.
 #encryption-kms-timeout: 30s
 
 # ---- Logging, monitoring and profiling -----------------------------------------------------------
@@ -343,25 +355,25 @@ PeerTLSInfo:
 # Serve profiles under /debug/pprof/ to every client that may connect.
 #enable-pprof: false
 
-# Log a warning if applying a request takes longer.
+# Log a warning if applying a request takes longer than this.
 #warning-apply-duration: 100ms
 
-# Log a warning if a unary request takes longer.
+# Log a warning if a unary request takes longer than this.
 #warning-unary-request-duration: 300ms
 
-# Logger: zap, or capnslog, which stands for --log-format=console.
+# Logger to use: zap or capnslog. Choosing capnslog is the same as --log-format=console.
 #logger: zap
 
 # Log level: debug, info, warn, error, panic or fatal.
 #log-level: info
 
-# Log format: json, or console for people.
+# Log format: json, or console for human-readable lines.
 #log-format: json
 
 # Log outputs: default (standard error), stderr, stdout, systemd/journal, or paths of files.
 #log-outputs: [default]
 
-# Enable log rotation of the one file in --log-outputs.
+# Rotate the log file. --log-outputs must name exactly one file.
 #enable-log-rotation: false
 
 # Log rotation: maxsize in MB, maxage in days, maxbackups in files.
@@ -371,20 +383,21 @@ PeerTLSInfo:
 # syslog or syslog-rfc5424. The last three may be followed by :SOCKET.
 #audit-log-output: ""
 
-# What to do while the audit log cannot be written: drop (and count) lines, or refuse requests.
+# What etcd does while the audit log cannot be written: drop keeps serving requests and counts the
+# lost lines; refuse rejects the requests.
 #audit-log-mode: drop
 
-# YAML file with rules that choose what the audit log records, read again at SIGHUP. Without one,
-# everything is recorded.
+# YAML file with rules that select which requests the audit log records; reloaded on SIGHUP. By
+# default, all requests are recorded.
 #audit-log-policy-file: ""
 
-# Rotation of the audit log's file, with the keys of --log-rotation-config-json.
+# Rotation of the audit log file, in the same format as --log-rotation-config-json.
 #audit-log-rotation-config-json: '{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}'
 
 # Send traces of requests to an OpenTelemetry collector, by OTLP over plaintext gRPC.
 #enable-distributed-tracing: false
 
-# Address of the collector, as host:port.
+# Address of the OpenTelemetry collector, as host:port.
 #distributed-tracing-address: localhost:4317
 
 # The resource attribute service.name of the traces.
@@ -393,8 +406,8 @@ PeerTLSInfo:
 # The resource attribute service.instance.id of the traces; left out if empty.
 #distributed-tracing-instance-id: ""
 
-# Requests traced per million, 0 to 1000000. The sampling decision in a caller's traceparent takes
-# precedence.
+# Number of requests to trace per million, 0 to 1000000. If a request has a traceparent header, that
+# header decides whether the request is traced.
 #distributed-tracing-sampling-rate: 0
 
 # etcd 3.3's name for --log-level=debug.
@@ -403,22 +416,22 @@ PeerTLSInfo:
 # etcd 3.3's name for --log-outputs.
 #log-output: []
 
-# etcd 3.3's levels, such as etcdserver=WARNING,security=DEBUG; the most verbose one becomes
-# --log-level.
+# etcd 3.3's per-package log levels, such as etcdserver=WARNING,security=DEBUG. The most verbose
+# level is used as --log-level.
 #log-package-levels: []
 
 # ---- Other ---------------------------------------------------------------------------------------
 
-# The etcd version that the server reports to clients, in metrics and in --version. It does not
-# change what is accepted, stored or sent to other members.
+# The etcd version that the server reports to clients, in metrics and in --version. This setting
+# does not affect the API, the stored data or the peer protocol.
 #emulated-version: "3.7"
 
-# Serve API version 2, for old clients and for discovery. If unset, a member that was converted from
-# etcd 3.3 serves it.
+# Serve the v2 API, for old clients and for discovery. Enabled by default on a member that was
+# converted from etcd 3.3.
 #enable-v2: false
 
-# The prefix below which the Go etcd has kept the keys of API version 2; the conversion of its data
-# directory copies them from there.
+# Prefix under which the Go etcd stored v2 keys. Used only to import the v2 keys when the Go etcd's
+# data directory is converted.
 #experimental-enable-v2v3: ""
 
 # Enable the gRPC gateway, which serves JSON under /v3/.
@@ -427,7 +440,8 @@ PeerTLSInfo:
 # Interval of progress notifications to an idle watch.
 #watch-progress-notify-interval: 10m0s
 
-# Feature gates as Name=true,Other=false. AllAlpha and AllBeta stand for every gate of their stage.
+# Feature gates as Name=true,Other=false. AllAlpha sets all alpha gates, and AllBeta sets all beta
+# gates.
 #feature-gates: ""
 
 # Lock the process's memory in RAM, so that it is never swapped; freed memory is then not returned
@@ -435,29 +449,33 @@ PeerTLSInfo:
 # CAP_IPC_LOCK.
 #memory-mlock: false
 
-# How the retention is measured: periodic (by time) or revision (by number of revisions).
+# How --auto-compaction-retention is measured: periodic (by time) or revision (by number of
+# revisions).
 #auto-compaction-mode: periodic
 
-# History that automatic compaction keeps: a duration such as 30m, a number of hours, or of
-# revisions. 0 keeps all of it, so the data grows with every write.
+# How much history automatic compaction keeps: a duration such as 30m or a number of hours in
+# periodic mode, or a number of revisions in revision mode. 0 keeps all history, so the data grows
+# with every write.
 #auto-compaction-retention: "0"
 
-# Compact the oldest history when the space quota is nearly used, so that history never stops
-# writes, and disarm the alarm NOSPACE when there is room. Also set by a file of this name in
-# --pki-dir.
+# Compact the oldest history when the space quota is nearly full, so that old revisions never block
+# writes, and disarm the NOSPACE alarm once space is free. A file named compact-near-quota in
+# --pki-dir also enables this.
 #compact-near-quota: false
 
-# Maximum revisions deleted in one batch of a compaction: 0 is 1000, negative no limit.
+# Maximum number of revisions deleted in one compaction batch. 0 means 1000; a negative value means
+# no limit.
 #compaction-batch-limit: 0
 
-# Pause between the batches of a compaction; writes go first even without one.
+# Pause between compaction batches. Client writes take priority over compaction even without a
+# pause.
 #compaction-sleep-interval: 0s
 
 # Disable fsync. Unsafe: a power failure loses acknowledged writes.
 #unsafe-no-fsync: false
 
-# Interval of corruption checks that read all data of all members; 0 is never.
+# Interval between corruption checks that read all data of all members; 0 disables the checks.
 #corrupt-check-time: 0s
 
-# Interval of the comparisons that the feature gate CompactHashCheck enables.
+# Interval between the corruption checks that the feature gate CompactHashCheck enables.
 #compact-hash-check-time: 1m0s
