@@ -293,7 +293,7 @@ fn an_error_in_a_policy_has_its_line() {
         ("rules:\n- record: true\n  prefixes: [/a/*/b]", 3, "is a pattern"),
         ("rules:\n- record: true\n  users: [app-*]", 3, "is a pattern"),
         ("rules:\n- {record: false, users: [a]}", 2, "no rule records"),
-        ("rules:\n- record: false\n- record: true", 3, "in line 2 decides"),
+        ("rules:\n- record: false\n- record: true", 3, "in line 2 matches"),
         ("rules:\n- {record: no, prefixes: [a]}\n- {record: yes, prefixes: [b, ab]}", 3, "never"),
         ("rules:\n- {record: no, users: [a]}\n- {record: yes, users: [b, a]}", 3, "never"),
     ] {

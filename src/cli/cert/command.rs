@@ -312,7 +312,7 @@ mod tests {
         for (words, expected) in [
             (["--bogus"].as_slice(), "unknown flag --bogus"),
             (&["--ttl"], "--ttl needs a value"),
-            (&["--force=maybe"], "--force is a switch"),
+            (&["--force=maybe"], "--force must be true or false"),
         ] {
             let error = parse("issue", words).unwrap_err();
             assert!(error.starts_with(expected), "{error}");

@@ -97,7 +97,7 @@ fn an_unknown_key_is_reported_with_its_line_and_a_suggestion() {
         (
             "name: x\nclient-transport-security:\n  client-cert-auht: true",
             "f:3: unknown key client-transport-security.client-cert-auht; did you mean \
-             client-transport-security.client-cert-auth? (it may be a security setting, so the \
+             client-transport-security.client-cert-auth? (the key may be a security setting, so the \
              server refuses to start: correct the key to client-transport-security.client-cert-auth)",
         ),
         (

@@ -67,7 +67,7 @@ fn a_batch_whose_number_changed_is_damage() {
     let batch = &bytes[usize::try_from(begin).unwrap()..usize::try_from(end).unwrap()];
     fs::write(dir.path().join("7.jnl"), batch).unwrap();
     let error = repair(dir.path()).unwrap_err().to_string();
-    assert!(error.contains("7.jnl is damaged (the batch at byte 0 has number"), "{error}");
+    assert!(error.contains("7.jnl is damaged (the batch at byte 0 is out of order"), "{error}");
 }
 
 /// A power cut can keep a batch's first sector and lose the next, which holds most of its sequence
