@@ -99,7 +99,10 @@ fn a_policy_does_what_was_meant_or_names_the_rule_that_cannot() {
     fs::write(&policy, rules).unwrap();
     server.process.signal("HUP");
     let kept = line(&log, &json!({"method": "Reload", "result": "Refused"}));
-    assert!(kept["error"].as_str().unwrap().contains("line 3: this rule"), "{kept}");
+    assert!(
+        kept["error"].as_str().unwrap().contains("line 3: all or part of this audit rule"),
+        "{kept}"
+    );
 }
 
 #[test]

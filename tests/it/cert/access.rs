@@ -226,7 +226,7 @@ fn a_server_name_mismatch_is_not_logged_as_an_unknown_ca() {
     });
     let printed = line["error"].as_str().unwrap();
     let lists =
-        "asked for \"localhost\", and this server's certificate is valid for [\"db9.example\"]";
+        "asked for \"localhost\", but this server's certificate is valid for [\"db9.example\"]";
     assert!(printed.contains(lists) && !printed.contains("--cacert"), "{printed}");
 }
 

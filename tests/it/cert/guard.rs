@@ -56,7 +56,7 @@ fn a_member_that_the_quorum_needs_is_revoked_only_with_consent() {
     eventually("the cluster's own refusal", || {
         let refusal = first.etcd("leave m2 --yes --accept-loss=quorum --timeout=1s");
         assert_eq!(refusal.code, Some(1), "{refusal:?}");
-        refusal.stderr.contains("is accepted. \"m2\" is still a member").then_some(())
+        refusal.stderr.contains("--accept-loss=quorum. \"m2\" is still a member").then_some(())
     });
     first.etcd("cert revoke m3 --dry-run").good();
     assert_eq!(first.certs.read("peer.crl"), lists);

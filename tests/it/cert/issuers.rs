@@ -332,7 +332,7 @@ fn setup_moves_the_cas_and_renews_only_expired_certificates_that_are_genuine() {
     std::fs::remove_file(certs.path("server.crt")).unwrap();
     assert_refused(
         &setup(&machine),
-        "not created automatically; create it with `etcd init --pki-dir /",
+        "could restore revoked access; create the file with `etcd init --pki-dir /",
     );
 }
 

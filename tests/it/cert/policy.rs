@@ -157,7 +157,7 @@ fn a_port_without_metrics_reports_the_policy_and_a_taken_stdout_becomes_a_file()
     let second = Machine::new("m2");
     second.certs.home.write("etcd.conf.yml", "log-outputs: [stdout]\n");
     let joined = second.enter("join --force", &first.token("m2", &[])).good();
-    assert!(joined.stderr.contains("audit log goes to stdout"), "{}", joined.stderr);
+    assert!(joined.stderr.contains("write their audit log to stdout"), "{}", joined.stderr);
     let settings = read(&second, "etcd.conf.yml");
     for text in ["quota-backend-bytes: 3000000000", "compact-near-quota: true", "audit/audit.log"] {
         assert!(settings.contains(text), "{settings}");

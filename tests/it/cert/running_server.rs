@@ -226,7 +226,7 @@ async fn expiry_refuses_new_connections_and_keeps_open_ones() {
     };
     assert!(!comes().await);
     wait_log(&mut server, "issue the client a new certificate");
-    wait_log(&mut server, r#"has one already; the client is \"admin\", serial "#);
+    wait_log(&mut server, r#"was already renewed; the client is \"admin\", serial "#);
     clock.set(Duration::ZERO);
     assert!(comes().await);
     // The server also starts with expired certificates, and `etcd cert renew` repairs them.

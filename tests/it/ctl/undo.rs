@@ -265,7 +265,11 @@ async fn undo_needs_only_the_prefix_in_the_production_profile() {
     let before = tool.state();
     tool.ok("del /p/ --prefix");
     tool.flags.push("--user=p:password".to_owned());
-    assert!(tool.refused("undo /p/ --yes", 1, "left 1 key").stdout.ends_with("Changed 2 keys.\n"));
+    assert!(
+        tool.refused("undo /p/ --yes", 1, "did not revert 1 key")
+            .stdout
+            .ends_with("Changed 2 keys.\n")
+    );
     assert!(tool.ok("undo /p/ --yes --force").ends_with("Changed 1 key.\n"));
     assert_eq!(tool.state(), before);
     tool.refused("undo /q/ --yes", 1, "permission denied");

@@ -174,7 +174,10 @@ fn loosened_modes_of_a_data_directory_are_reset() {
             assert_eq!(mode(&data.join(dir)), 0o700, "{dir:?} after {opened:?}");
         }
         if opened.is_some() {
-            line(&mut process, "changed the directory to mode 700");
+            line(
+                &mut process,
+                "changed the directory to mode 700, so that other users cannot access it",
+            );
             let foreign = line(&mut process, "found invalid file under data directory");
             assert_eq!(foreign["filename"], ".profile");
         }

@@ -163,7 +163,7 @@ async fn a_defragmentation_that_finds_no_space_fails_and_the_member_goes_on() {
     subject.set_rules("write /keyspaces/1/tables/ 28");
     let refusal = within("a defragmentation", session.maintenance.defragment(DefragmentRequest {}));
     let refusal = refusal.await.unwrap_err();
-    assert!(refusal.message().contains("would leave too little space free"), "{refusal}");
+    assert!(refusal.message().contains("too few would stay free"), "{refusal}");
     subject.clear_rules();
     within("a put", session.kv.put(put_request("key/1", "v"))).await.unwrap();
     nothing_is_lost(process, url, 2, || subject.start(&[]).serving("a start")).await;

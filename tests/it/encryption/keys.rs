@@ -97,7 +97,10 @@ fn a_misspelt_setting_starts_no_member_in_plaintext() {
     fs::write(home.path("etcd.yml"), "encryptoin-key: a.key\n").unwrap();
     let output = home.command("etcd config check etcd.yml").output().unwrap();
     let text = String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success() && text.contains("write encryption-key"), "{text}");
+    assert!(
+        !output.status.success() && text.contains("correct the key to encryption-key"),
+        "{text}"
+    );
 }
 
 #[test]

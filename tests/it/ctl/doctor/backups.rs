@@ -66,7 +66,7 @@ async fn an_encrypted_member_is_not_saved_in_plaintext_by_default() {
         .with_timer("BACKUP_BY_DEFAULT=true\nBACKUP_PLAINTEXT=false\n");
     assert_has(
         &operator.loses(&["backup", "no-backup"])["not_checked"],
-        "its first backup is still pending",
+        "the first backup is taken after the member has started",
     );
     operator.succeed("etcdutl encryption keygen key");
     cluster.stop(0);

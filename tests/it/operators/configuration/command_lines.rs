@@ -49,7 +49,7 @@ fn switches_of_etcd_cert_take_the_truth_values_of_go() {
         host.etcd(&["cert", "init", "--pki-dir=pki", "--config-out=etcd.yml", force], &[])
     };
     init("--force=F").assert(1, &["already exists; --force updates"]);
-    init("--force=yes").assert(2, &["--force is a switch"]);
+    init("--force=yes").assert(2, &["--force must be true or false"]);
     init("--force=1").assert(0, &[]);
 }
 

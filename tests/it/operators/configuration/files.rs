@@ -236,5 +236,5 @@ fn the_file_that_etcd_cert_writes_allows_no_plaintext_from_a_variable() {
     host.etcd(&["cert", "init", "--pki-dir=pki", "--config-out=etcd.yml"], &[]).assert(0, &[]);
     let plaintext = [("ETCD_LISTEN_CLIENT_URLS", "http://127.0.0.1:2379")];
     let shown = host.etcd(&["config", "show", "--config-file=etcd.yml"], &plaintext);
-    shown.assert(1, &["(environment ETCD_LISTEN_CLIENT_URLS), and require-tls (file etcd.yml:"]);
+    shown.assert(1, &["(environment ETCD_LISTEN_CLIENT_URLS), but require-tls (file etcd.yml:"]);
 }

@@ -96,5 +96,5 @@ fn environment_files_are_found_and_read_as_systemd_does() {
     assert_eq!([shown.value("name"), shown.value("data-dir")], ["default", "/20.conf"]);
     host.etcd(&["config", "show"], &[("ETCD_NAME", "a # b")]).assert(0, &["has a comment"]);
     host.show("name: \u{201c}a\u{201d}\nhost-whitelist:\n- a\n  b\n", &[])
-        .assert(0, &["a curly quote", "etcd.yml:3: several items"]);
+        .assert(0, &["a curly quote", "etcd.yml:3: several list items"]);
 }

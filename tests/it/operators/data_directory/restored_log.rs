@@ -31,7 +31,7 @@ fn a_stale_copy_does_not_replace_a_lost_log() {
     host.shell("cp -a data/member/wal stale");
     host.start(&[WAL]).etcdctl("put k newer");
     host.shell("mv wal lost; cp -a stale/* data/member/wal");
-    host.refuses(&[WAL], "this member has one in data/member/wal");
+    host.refuses(&[WAL], "this member has a write-ahead log in data/member/wal");
     host.shell("mv lost/* wal");
     assert_eq!(host.serves(&[WAL]), "newer");
 }
