@@ -123,7 +123,7 @@ REFUSALS = [
     Refusal(
         "Copy or original", "--initial-advertise-peer-urls", "or a copy of that member", may_be_a_copy, force_elsewhere
     ),
-    Refusal("Leftover files", "the command in the message", LEFT_OVER, is_overlaid, unpack_anew),
+    Refusal("Leftover files", "the command shown in the error message", LEFT_OVER, is_overlaid, unpack_anew),
 ]
 
 

@@ -218,7 +218,8 @@ fn flags_out_of_range_are_refused() {
 fn a_go_etcd_is_named_as_the_reason_for_no_report() {
     let server = Server::start(&Kind::Reference(reference::folder()));
     let (code, text) = failure(&arguments(&server.url(), &[]));
-    assert!(code == Some(1) && text.contains("default: a Go etcd"), "{code:?} {text}");
+    let reason = "default: the server does not report client activity: it is a Go etcd";
+    assert!(code == Some(1) && text.contains(reason), "{code:?} {text}");
 }
 
 fn states(report: &str) -> Vec<String> {

@@ -293,7 +293,9 @@ async fn certificates_that_only_etcd_3_3_accepts_are_named() {
     as_before.passes(&["ETCDCTL_API=2"]);
     assert!(!as_before.said.contains("clients without a certificate"), "{}", as_before.said);
     cluster.pki().issue("peer", Purpose::Peer, &[], valid());
-    check().refuses("names no host or address (SAN), so the other members would refuse it");
+    check().refuses(
+        "names no host or address (SAN), so the other members would refuse this certificate",
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
