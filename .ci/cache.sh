@@ -62,6 +62,7 @@ remove_own_builds() {
 }
 
 remove_test_files() {
-  rm -rf "$cache/cargo/tmp"
+  # Cargo creates this directory only when it compiles a test, so it must stay.
+  [[ ! -d $cache/cargo/tmp ]] || find "$cache/cargo/tmp" -mindepth 1 -delete
   [[ ! -d $cache/clients ]] || find "$cache/clients" -maxdepth 1 -type f ! -name '.*' -delete
 }
