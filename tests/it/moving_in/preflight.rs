@@ -118,8 +118,9 @@ fn settings_keys_and_data_that_a_start_would_refuse_are_named() {
     of_directory(&data, &["--convert-data-dir=false"]).refuses("--convert-data-dir is false");
     of_directory(&data.join("other"), &[]).refuses("holds no data of the Go etcd");
     let with = |variables| preflight(&[format!("--data-dir={}", data.display())], variables);
-    with(&[("ETCD_CAFILE", "/ca")][..]).refuses("write ETCD_CA_FILE");
-    with(&[("ETCD_PEER_CLIENT_CERT_AUHT", "true")]).refuses("write ETCD_PEER_CLIENT_CERT_AUTH");
+    with(&[("ETCD_CAFILE", "/ca")][..]).refuses("rename the setting to ETCD_CA_FILE");
+    with(&[("ETCD_PEER_CLIENT_CERT_AUHT", "true")])
+        .refuses("rename the setting to ETCD_PEER_CLIENT_CERT_AUTH");
     with(&[("ETCD_CLIENT_CERT_AUHT", "false"), ("ETCD_NMAE", "a")]).passes(&["ETCD_NAME?"]);
     let jwt = "--auth-token=jwt,priv-key=/nowhere/jwt.key,sign-method=RS256";
     of_directory(&data, &[jwt]).refuses("/nowhere/jwt.key");
