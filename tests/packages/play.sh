@@ -2,6 +2,7 @@
 # play.sh BLOCK: pastes a block of the manual into a new shell of root, in a booted container, and prints its output.
 # A block that ends with the issuer keeps its terminal: this returns once that serves, and leaves it running.
 set -euo pipefail
+# shellcheck source=tests/manual/transcript.sh
 . /guest/transcript.sh
 block=$1
 cd /root
