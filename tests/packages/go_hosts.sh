@@ -108,7 +108,8 @@ move_three_hosts() {
   nothing_is_lost 3.3
 
   for number in 1 2 3; do
-    play_on "$number" "$blocks/preflight"
+    # The manual shows Debian's data directory.
+    uncompared play_on "$number" "$blocks/preflight"
     play_on "$number" "$blocks/yum-replace"
     [[ $number == 1 ]] || continue
     eventually "the first host waits" says 1 '*must run etcd in Rust*'

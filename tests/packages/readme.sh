@@ -29,6 +29,8 @@ collect_named_blocks() {
 compare_outputs() { # OPTION...
   "$source/tests/manual/outputs" packages "$transcripts" "$@"
 }
+# For a situation that the manual does not show. A run of some parts may lack the one that it shows.
+uncompared() { transcripts=$work/uncompared "$@"; } # COMMAND...
 
 # The one command between backticks in README's section Install that begins with WORDS.
 name_install_line() { # NAME WORDS

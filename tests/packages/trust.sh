@@ -131,7 +131,8 @@ story_successors() {
   local number
   for number in 1 2; do destroy "$number"; done
   eventually "host 3 has no quorum" says 3 'waiting for quorum*'
-  recover_on 3 recover-store
+  # The manual shows the output of db2.
+  uncompared recover_on 3 recover-store
   for number in 1 2; do join_new_host "$number" 3; done
   for number in 1 2; do has_ended "disk$number/admin" 1 2 3; done
   for number in 1 2; do
@@ -301,7 +302,7 @@ upgrade_after() { # FUNCTION
   check "the earlier package is installed" chroot "$work/hosts/installed" \
     env -i PATH=/usr/sbin:/usr/bin sh -c 'dpkg --install /etcd.deb && rm /etcd.deb'
   copy_guest_scripts "$work/hosts/installed"
-  programs=$ETCD_EARLIER_DIR "$1"
+  programs=$ETCD_EARLIER_DIR uncompared "$1"
   rm -r "$work/hosts/installed"
   mv "$work"/hosts/{current,installed}
   upgrade_in_turn
