@@ -96,8 +96,9 @@ replace_by_role() {
   local before
   before=$(state_of_hosts 2 3)
   destroy 1
+  # Ansible escapes the quotes of doctor's JSON. Without them, the runbook of other findings would match too.
   check "no member restarts while another is down" \
-    fails_with member-down playbook --limit db2 -e '{etcd_timeout: 1, etcd_settings: {max-txn-ops: 300}}'
+    fails_with '\"member-down\"' playbook --limit db2 -e '{etcd_timeout: 1, etcd_settings: {max-txn-ops: 300}}'
   new_host 1
   power_on 1
   check "the role replaces the reimaged first host" changes db1 -e '{etcd_settings: {max-txn-ops: 200}}'
