@@ -13,7 +13,8 @@ from processes import demand
 
 PAGE = Path(__file__).resolve().parents[2] / "docs/reference/differences.md"
 HEADING = "## When a member refuses to serve\n"
-LOST_DATA = "has lost data|has already been bootstrapped"
+# The advice "A member that has lost data must be replaced" also follows the error for a damaged store.
+LOST_DATA = "(?<!A member that )has lost data|has already been bootstrapped"
 WAITS = "had another store before"
 LEFT_OVER = "newer files are left over .*? run `([^`]+)`"
 
