@@ -16,6 +16,7 @@ HEADING = "## When a member refuses to serve\n"
 # The advice "A member that has lost data must be replaced" also follows the error for a damaged store.
 LOST_DATA = "(?<!A member that )has lost data|has already been bootstrapped"
 WAITS = "had another store before"
+UNTRUSTED = f"(?s)invalid peer certificate: UnknownIssuer.*{WAITS}"
 LEFT_OVER = "newer files are left over .*? run `([^`]+)`"
 
 
@@ -58,6 +59,11 @@ def waits_for_a_member(cluster: Cluster, member: Member) -> bool:
     return member.facts.is_emptied and bool(silent_voters(cluster)) and not has_quorum(cluster)
 
 
+def cannot_verify_a_member(cluster: Cluster, member: Member) -> bool:
+    needs_tls = any(other.peer_scheme == "https" for other in cluster.started_voters())
+    return member.facts.is_emptied and needs_tls and not member.has_peer_files and not has_quorum(cluster)
+
+
 def may_be_a_copy(cluster: Cluster, member: Member) -> bool:
     running = [other for other in cluster.machines.values() if other is not member and other.service.is_started]
     return member.is_forced and member.facts.is_moved and len(running) >= 2
@@ -88,6 +94,12 @@ async def force_and_rejoin(cluster: Cluster, _member: Member) -> None:
 async def start_the_others(cluster: Cluster, _member: Member) -> None:
     for member in silent_voters(cluster):
         await cluster.start(member)
+
+
+async def configure_peer_tls(cluster: Cluster, member: Member) -> None:
+    await member.stop()
+    member.has_peer_files = True
+    await cluster.start(member)
 
 
 async def force_elsewhere(cluster: Cluster, member: Member) -> None:
@@ -121,6 +133,7 @@ REFUSALS = [
         waits_for_a_member,
         start_the_others,
     ),
+    Refusal("An untrusted member", "--peer-trusted-ca-file", UNTRUSTED, cannot_verify_a_member, configure_peer_tls),
     Refusal(
         "Copy or original", "--initial-advertise-peer-urls", "or a copy of that member", may_be_a_copy, force_elsewhere
     ),
