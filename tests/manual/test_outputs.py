@@ -1,10 +1,12 @@
 """The comparison of outputs must notice a wrong manual."""
 
 import runpy
+import subprocess
 import unittest
 from pathlib import Path
 
-OUTPUTS = runpy.run_path(str(Path(__file__).with_name("outputs")))
+PROGRAM = str(Path(__file__).with_name("outputs"))
+OUTPUTS = runpy.run_path(PROGRAM)
 difference, samples = OUTPUTS["difference"], OUTPUTS["samples"]
 
 
@@ -37,6 +39,23 @@ class Comparison(unittest.TestCase):
         for before in ["", "```sh ci\nget\n```\n", "```sh\nget\n```\n## Next\n"]:
             with self.assertRaises(SystemExit):
                 list(samples("a.md", before + "```text\nOK\n```\n"))
+
+    def test_an_indented_output_needs_a_migration_test(self):
+        check = OUTPUTS["check_indented"]
+        tests = 'documented("a.md", "etcdutl revert", &[])'
+        block, text = "   ```sh packages\n   etcdutl revert\n   ```\n", "   ```text\n   OK\n   ```\n"
+        check("docs/migrate/a.md", block + text, tests)
+        for before in ["", block + text, block.replace("packages", "ci"), block.replace("revert", "import")]:
+            with self.assertRaises(SystemExit):
+                check("docs/migrate/a.md", before + text, tests)
+        with self.assertRaises(SystemExit):
+            check("docs/migrate/b.md", block + text, tests)
+
+    def test_the_exit_status_tells_whether_one_output_matches(self):
+        for printed, status in [("revision 7", 0), ("refused", 1)]:
+            words = [PROGRAM, "compare", "--", "   revision ...\n", printed]
+            ended = subprocess.run(words, capture_output=True, text=True, check=False)
+            self.assertEqual((ended.returncode, printed in ended.stderr), (status, bool(status)))
 
 
 if __name__ == "__main__":

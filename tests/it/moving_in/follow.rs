@@ -1,6 +1,5 @@
 //! Live migration from running servers with `etcdctl follow`.
 
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use etcd::proto::etcdserverpb::{RangeRequest, WatchCreateRequest};
@@ -8,31 +7,16 @@ use etcd::proto::mvccpb::KeyValue;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, block_in_place};
 
+use super::documented::documented;
 use crate::support::cluster::address::reserve;
 use crate::support::cluster::{Cluster, Plan};
-use crate::support::command::err;
+use crate::support::command::{err, succeeds};
 use crate::support::process::Process;
 use crate::support::reference;
 use crate::support::sample::{compare, follow, populate, query, references, run, start, start_all};
 use crate::support::server::{ALONE, Kind, Server};
 use crate::support::session::{Session, opening, put_request};
 use crate::support::wait::{comes_true, eventually_for};
-
-/// Takes a command from docs/migrate/alternatives.md, and substitutes the test's addresses and paths.
-pub(super) fn documented(command: &str, exchanged: &[(&str, &str)]) -> Command {
-    let page = include_str!("../../../docs/migrate/alternatives.md");
-    let mut blocks = page.split("```").filter_map(|block| block.strip_prefix("sh packages\n"));
-    let block = blocks.find(|block| block.trim_start().starts_with(command)).unwrap();
-    let text = exchanged.iter().fold(block.to_owned(), |text, (from, to)| {
-        assert!(text.contains(from), "{text}: {from}");
-        text.replace(from, to)
-    });
-    let (name, _) = command.split_once(' ').unwrap();
-    let program = Kind::Ours.program(name);
-    let mut shell = Command::new("sh");
-    shell.env_clear().arg("-c").arg(text.replacen(name, "exec \"$0\"", 1)).arg(program);
-    shell
-}
 
 fn as_root(server: &str, line: &str) {
     let words: Vec<&str> = line.split(' ').collect();
@@ -150,9 +134,9 @@ async fn clients_pause_for_seconds_and_watches_go_on() {
         ("db1=https://10.0.0.5:2380", "default=http://127.0.0.1:0"),
         ("https://10.0.0.5:2380", ALONE),
     ];
-    let mut following = documented("etcdctl follow", &[&old[..], &new].concat());
-    let mut follower = Process::start(following.current_dir(home.path()));
-    let mut freeze = documented("etcdctl freeze", &old);
+    let mut following = documented("alternatives.md", "etcdctl follow", &[&old[..], &new].concat());
+    let mut follower = Process::start(following.command.current_dir(home.path()));
+    let mut freeze = documented("alternatives.md", "etcdctl freeze", &old);
     let ready = |line: &str| line.contains("hands over").then_some(());
     let limit = Duration::from_secs(60 + megabytes as u64);
     block_in_place(|| {
@@ -168,11 +152,11 @@ async fn clients_pause_for_seconds_and_watches_go_on() {
     watching.spawn(see(source.url(), stopped));
     let mut session = Session::connect(&source.url()).await;
     wait_for_load(&mut session, |load| load.version > 100).await;
-    let ours = block_in_place(|| {
-        assert!(freeze.status().unwrap().success());
+    let (ours, frozen) = block_in_place(|| {
+        let frozen = succeeds(&mut freeze.command);
         assert!(follower.wait_end().success(), "{}", follower.output().join("\n"));
         drop(source);
-        Server::start_on(&Kind::Ours, home, &flags)
+        (Server::start_on(&Kind::Ours, home, &flags), frozen)
     });
     let mut session = Session::connect(&ours.url()).await;
     let taken_over = session.kv.put(put_request("new", "x")).await.unwrap().into_inner();
@@ -183,6 +167,8 @@ async fn clients_pause_for_seconds_and_watches_go_on() {
     let seen = watching.join_next().await.unwrap().unwrap();
     eprintln!("clients paused for {pause:?} at {megabytes} MB");
     assert!(seen > taken_over, "{seen}");
+    following.assert_shows(&follower.output().join("\n"));
+    freeze.assert_shows(&frozen);
 }
 
 /// Waits until the key `load`, which the writer updates, satisfies `is_far`.

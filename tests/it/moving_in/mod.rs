@@ -3,6 +3,7 @@
 mod clusters;
 mod differences;
 mod directories;
+mod documented;
 pub(crate) mod exchange;
 mod follow;
 mod follower;

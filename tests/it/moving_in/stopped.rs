@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use super::follow::documented;
+use super::documented::documented;
 use crate::support::cluster::{Cluster, Plan};
-use crate::support::command::{err, etcdutl};
+use crate::support::command::{err, etcdutl, succeeds};
 use crate::support::http::send_form;
 use crate::support::reference;
 use crate::support::sample::{compare, populate, query, references, run, start, start_all};
@@ -34,9 +34,9 @@ fn an_imported_server_goes_on_where_the_old_one_stopped() {
         let members = query(&real, source.address(), "member list")["members"][0]["ID"].clone();
         source.process.kill();
         let folders = [("/var/lib/etcd/default", &*from), ("/var/lib/etcd/new", "data")];
-        let imported =
-            documented("etcdutl import", &folders).current_dir(home.path()).output().unwrap();
-        assert!(imported.status.success(), "{}", err(&imported));
+        let mut block = documented("alternatives.md", "etcdutl import", &folders);
+        let said = succeeds(block.command.current_dir(home.path()));
+        block.assert_shows(&said);
         let ours = Server::start_on(&Kind::Ours, home, &[]);
         source.restart();
         compare(&real, source.address(), ours.address());

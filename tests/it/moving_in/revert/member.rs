@@ -8,12 +8,14 @@ use std::process::Command;
 use etcd::proto::etcdserverpb::{AuthenticateRequest, MemberRemoveRequest, RangeRequest};
 use prost::encoding::{bytes, uint64};
 
+use super::super::documented::documented;
 use super::super::{assert_says, etcdctl_ok, run, try_etcdctl};
 use super::{Log, command, launch_go, releases, revert};
 use crate::durability::full::SmallDisk;
 use crate::durability::power::walk;
 use crate::support::cluster::requests::{get, grant, one, put, put_held, range, rpc, time_to_live};
 use crate::support::cluster::{Cluster, Plan};
+use crate::support::command::succeeds;
 use crate::support::server::Kind;
 use crate::support::wait::eventually;
 use crate::support::{hardened, http, reference};
@@ -52,7 +54,10 @@ async fn every_release_goes_on_with_the_same_data_and_ids() {
         let token = rpc(client.auth().authenticate(login)).await.unwrap().token;
         cluster.kill(0);
 
-        let said = revert(&cluster.members[0], &[]);
+        let folders = [("/var/lib/etcd/default", "data")];
+        let mut block = documented("go-back.md", "etcdutl revert", &folders);
+        let said = succeeds(block.command.current_dir(cluster.members[0].home()));
+        block.assert_shows(&said);
         assert_says(&said, "revision 5 at entry ");
         assert_says(&said, "is kept in data/set-aside/");
         let snap = cluster.members[0].data().join("member/snap");
