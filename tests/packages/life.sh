@@ -266,13 +266,16 @@ lose_quorum() { # LEFT FORMER OTHER
   check "with all data" has_every_write "$2"
 }
 
-leave() { # LEAVING STAYING
-  run_on "$1" "etcd cert leave db$1"
-  check "the member that has left is removed" has_voters "$2" 1
+has_retired() { # NUMBER
   refused "its services are stopped" on "$1" systemctl is-active etcd etcd-issuer etcd-renew.timer
   refused "and stay so after a reboot" on "$1" systemctl is-enabled etcd
   check "its keys are deleted" on "$1" test ! -e /etc/etcd/pki/peer.key -a ! -e /etc/etcd/pki-issuer/ca
   check "its data is kept" test -n "$(on "$1" find /var/lib/etcd -name '*.wal' -not -path '*/set-aside/*')"
+}
+leave() { # LEAVING STAYING
+  run_on "$1" "etcd cert leave db$1"
+  check "the member that has left is removed" has_voters "$2" 1
+  has_retired "$1"
   check "the other one has all data" has_every_write "$2"
   power_off "$1" "$2"
 }

@@ -105,4 +105,5 @@ set_up_unattended() {
   join_on_all false
   check "processes, certificates and settings are the same" diff <(echo "$before") <(state_of_hosts 1 2 3)
   reimage_first_host
+  change_members
 }
