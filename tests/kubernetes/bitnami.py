@@ -72,6 +72,8 @@ def move(cluster, replicas=3):
     client.headers = token
     check("invalid auth token" in error_of(lambda: client.put("a")), "an old token does not lead to a new login")
     eventually("doctor names the plaintext", lambda: '"plaintext"' in cluster.doctor())
+    if replicas == 3:
+        cluster.check_output("migrate/from-bitnami.md#replace-the-release")
     cluster.helm(values={"replicas": 3})
     cluster.settle()
     replace_volume(cluster, "etcd-1")

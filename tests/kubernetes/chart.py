@@ -41,6 +41,7 @@ def roll(cluster, values):
 
 
 def install(cluster):
+    cluster.check_output("deploy/helm.md#install")
     check_exec(cluster)
     headless = f"etcd.{cluster.namespace}.svc"
     Client(cluster.address, cluster.context, headless).put("a")
@@ -82,6 +83,8 @@ def replace_volume(cluster, pod, replicas=3):
 def volumes(cluster):
     for pod in PODS:
         replace_volume(cluster, pod)
+        if pod == "etcd-1":
+            cluster.check_output("operate/kubernetes.md#a-lost-volume")
 
 
 def scale(cluster):
@@ -90,6 +93,8 @@ def scale(cluster):
     for replicas in 5, 3, 4, 3:
         cluster.helm(values={"replicas": replicas})
         cluster.settle(replicas)
+        if replicas == 5:
+            cluster.check_output("operate/kubernetes.md#scale-and-upgrade")
     check(cluster.containers() == before, "scaling has restarted other pods")
 
 
@@ -143,7 +148,22 @@ def recover(cluster):
     patch = json.dumps({"data": {"recover-from": "etcd-2"}})
     cluster.kubectl("patch", "configmap", "etcd-cluster", "--type=merge", f"--patch={patch}")
     cluster.settle()
+    cluster.check_output("operate/kubernetes.md#a-lost-majority")
     check("recover-from" not in cluster.record(), "the request to recover has stayed")
+
+
+def start_empty(cluster):
+    install_chart(cluster)
+    with cluster.writer.held():
+        cluster.lose_volumes(*PODS, abruptly=True)
+        cluster.writer.acknowledged.clear()
+        for pod in PODS:
+            cluster.await_log(pod, "restore")
+        cluster.kubectl("patch", "configmap", "etcd-cluster", "--type=merge", '--patch={"data": {"history": null}}')
+        cluster.await_pods()
+        check(not eventually("etcd-0 serves", lambda: cluster.client().written_keys()), "the cluster is not empty")
+    cluster.settle()
+    cluster.check_output("operate/kubernetes.md#start-again-without-data")
 
 
 def features(cluster):
@@ -159,6 +179,7 @@ def features(cluster):
     cluster.kubectl("create", "secret", "generic", "etcd-keys", "--from-file=key")
     auth = {"enabled": True, "roles": {"app": [{"prefix": "app/", "access": "readwrite"}]}, "users": {"shop": ["app"]}}
     roll(cluster, {"auth": auth, "encryption": {"secret": "etcd-keys"}, "networkPolicy": {"enabled": True}})
+    cluster.check_output("deploy/helm.md#encryption-at-rest")
     eventually("no volume has the value in plaintext", lambda: not any(map(has_plaintext, PODS)))
     check(marker in cluster.etcdctl("get", "marker"), "the value is lost")
     shop = cluster.client(context=cluster.context_of("etcd-user-shop"))
@@ -173,6 +194,7 @@ def restore(cluster):
     cluster.kubectl("apply", "--filename=-", text=json.dumps(claim))
     cluster.helm("--wait", values={"archive": {"claim": "archive"}})
     cluster.await_writes()
+    cluster.check_output("deploy/helm.md#continuous-backup")
 
     def is_archived(key):
         return key in cluster.etcdctl("archive", "history", key, pod="deployment/etcd-archive")
@@ -186,6 +208,7 @@ def restore(cluster):
     cluster.helm("--wait", values={"restore": {"id": ""}})
     check("history" in cluster.record(), "the upgrade has erased the members' record")
     cluster.settle()
+    cluster.check_output("operate/kubernetes.md#restore")
     newest = cluster.writer.acknowledged[-1]
     eventually("the agent archives the restored cluster", lambda: is_archived(newest))
     # As a later restore leaves the record.

@@ -8,6 +8,7 @@ import subprocess
 import tempfile
 import time
 
+from documented import mismatch
 from waiting import poll
 from writer import ERRORS, Client, Writer
 
@@ -124,6 +125,24 @@ class Cluster:
     def doctor(self):
         command = ["kubectl", "-n", self.namespace, "exec", "etcd-0", "--", "etcdctl", "doctor", "--write-out=json"]
         return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False).stdout
+
+    def check_output(self, section):
+        """Repeats the last command of a procedure, as a reader does, until it prints what the manual shows."""
+
+        def output_of(program, *words):
+            # The status is not checked, as doctor fails if it warns.
+            command = [program, "--namespace", self.namespace, *words]
+            ended = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+            printed = ended.stdout + ended.stderr
+            with pathlib.Path("/var/log/manual.log").open("a") as log:
+                log.write(f"---- {section}\n{printed}")
+            return printed
+
+        def matches():
+            reason = mismatch(section, output_of)
+            check(not reason, reason)
+
+        eventually("the output is that of the manual", matches, 90)
 
     def context_of(self, secret):
         for key, text in self.secret(secret).items():

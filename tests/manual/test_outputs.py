@@ -51,6 +51,14 @@ class Comparison(unittest.TestCase):
         with self.assertRaises(SystemExit):
             check("docs/migrate/b.md", block + text, tests)
 
+    def test_an_output_of_kubernetes_or_compose_needs_a_test_that_names_its_section(self):
+        check, text = OUTPUTS["check_played"], "```text\nOK\n```\n"
+        page = "## Install\n```sh kubernetes\nkubectl\n```\n" + text
+        check(samples("docs/deploy/helm.md", page))
+        for wrong in [page.replace("Install", "Other"), page.replace("kubernetes", "compose"), page + text]:
+            with self.assertRaises(SystemExit):
+                check(samples("docs/deploy/helm.md", wrong))
+
     def test_the_exit_status_tells_whether_one_output_matches(self):
         for printed, status in [("revision 7", 0), ("refused", 1)]:
             words = [PROGRAM, "compare", "--", "   revision ...\n", printed]
