@@ -4,10 +4,12 @@ import json
 import pathlib
 import shlex
 import shutil
+import subprocess
 import sys
 
 import yaml
 from containers import Container, Image, eventually, system
+from documented import mismatch
 
 services = yaml.safe_load(pathlib.Path(sys.argv[1]).read_text())["services"]
 image = Image(sys.argv[2])
@@ -71,6 +73,25 @@ def etcdctl(name, *words):
     return eventually(f"etcdctl {words} in {name}", lambda: containers[name].run("etcdctl", *words))
 
 
+def compose_exec(*words):
+    assert words[:3] == ("docker", "compose", "exec"), words
+    return eventually(f"{words} succeeds", lambda: containers[words[3]].run(*words[4:]))
+
+
+def on_host(program, *words):
+    """Runs beside the files that the manual copies. The network of etcd1 stands in for its published port."""
+    folder = image.volume("/client")
+    for file in ("clients/app.crt", "clients/app.key", "ca.crt"):
+        shutil.copy(volumes["ca"] / "pki" / file, folder)
+    command = ["nsenter", "--net=/run/netns/etcd1", image.root / "usr/bin" / program, *words]
+    return subprocess.check_output(command, cwd=folder, text=True, timeout=60)
+
+
+def check_output(section, run=compose_exec):
+    reason = mismatch(section, run)
+    assert not reason, reason
+
+
 def voters():
     members = json.loads(etcdctl("etcd3", "member", "list", "-w", "json"))["members"]
     return {member["name"]: member["ID"] for member in members if "name" in member and not member.get("isLearner")}
@@ -92,7 +113,7 @@ def lose_data(*names):
 
 def starts_with_mutual_tls():
     up()
-    etcdctl("etcd1", "put", "foo", "bar")
+    check_output("deploy/containers.md#compose")
     all_serve_foo()
     get = ["--endpoints=https://localhost:2379", f"--cacert={PKI}/ca.crt", "get", "foo"]
     etcdctl("etcd1", f"--cert={PKI}/clients/admin.crt", f"--key={PKI}/clients/admin.key", *get)
@@ -100,7 +121,7 @@ def starts_with_mutual_tls():
     for name in MEMBERS:
         assert not (volumes[f"{name}-pki"] / "ca").exists(), "a member has the keys of the CAs"
     assert containers["issuer"].run("etcd", "cert", "issue", "client", "app")
-    assert {"app.crt", "app.key"} <= {file.name for file in (volumes["ca"] / "pki/clients").iterdir()}
+    check_output("deploy/containers.md#connect-a-client", on_host)
 
 
 def mends_a_lost_volume():
@@ -136,6 +157,7 @@ def founds_nothing_without_a_majority():
     up()
     eventually("all three vote again", lambda: len(voters()) == 3)
     all_serve_foo()
+    check_output("deploy/containers.md#recover-from-lost-volumes")
 
 
 make_network()
