@@ -1,5 +1,6 @@
 //! Tests of a single in-process member, with a real WAL and state database.
 
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -130,11 +131,17 @@ async fn clients_that_go_away_leave_nothing_behind() {
     let dir = TempDir::new().unwrap();
     let running = Running::start(dir.path(), Settings::default()).await;
     let proposer = running.node.proposer();
-    for round in 0..200 {
+    let mut cancelled = 0;
+    for round in 0..400 {
         let mut wait = Box::pin(proposer.propose(put(format!("k{round}"), "v")));
-        // One poll admits and queues the proposal; dropping the future then cancels it.
-        assert!(futures::poll!(&mut wait).is_pending());
+        // One poll admits and queues the proposal; dropping the future then cancels it. If Linux
+        // preempts this thread during the poll, the put can complete instead.
+        match futures::poll!(&mut wait) {
+            Poll::Pending => cancelled += 1,
+            Poll::Ready(outcome) => assert!(outcome.unwrap().result.is_ok()),
+        }
     }
+    assert!(cancelled >= 200, "only {cancelled} puts were cancelled");
     // Requests complete in order, so the put of "last" returns after all the cancelled puts.
     put_ok(&proposer, "last".into()).await;
     assert_eq!(proposer.waiting(), 0);
