@@ -1,4 +1,4 @@
-//! Which data key a data directory is opened with, and which one it is to be under.
+//! Selects the key that decrypts a data directory, and the key to re-encrypt it with.
 
 use super::StorageError;
 use super::layout::Layout;

@@ -22,7 +22,7 @@ use etcd_proto::mvccpb::KeyValue;
 use etcd_state::lease::Lease;
 use etcd_state::{ApplyError, Reader};
 
-/// Exists from the first transaction to the last, and each changes it.
+/// Keeps two v2 imports from interleaving: every transaction checks and updates this key.
 pub(super) const CLAIM_KEY: &str = "/_etcd/v2.import";
 /// More than what a node, and the rest of a transaction, add to a path and a value.
 const OVERHEAD_BYTES: usize = 512;
