@@ -139,7 +139,7 @@ def main() -> int:
         print(f"FAILED: {difference}")
         results["failed"] += 1
     if results["not judged"]:
-        print(f"LEFT OUT: {results['not judged']} not judged, because real etcd does not pass them")
+        print(f"LEFT OUT: {results['not judged']} scenarios that the Go etcd itself fails")
     print(f"{results['passed']} passed, {results['failed']} failed")
     return 0 if results["passed"] and not results["failed"] else 1
 

@@ -176,7 +176,7 @@ run_the_role() {
   # shellcheck disable=SC2034 # support.sh reads it
   container_seconds=3600
   trap '[[ -z ${repository_server:-} ]] || kill "$repository_server"; clean_hosts' EXIT
-  echo "LEFT OUT: ssh, sudo and yum 3; the upgrade is to a higher release of the same programs"
+  echo "LEFT OUT: ssh, sudo and yum 3; the upgrade test installs a newer package with the same binaries"
   prepare_bare_hosts
   prepare_cluster
   write_inventory db1 db2 db3

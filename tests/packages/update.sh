@@ -42,7 +42,7 @@ build_previous() {
 
 serve_through_updates() {
   local root=$work/update-root part
-  [[ -n ${ETCD_EARLIER_DIR:-} ]] || echo "LEFT OUT: the previous programs in updates; today's stand in"
+  [[ -n ${ETCD_EARLIER_DIR:-} ]] || echo "LEFT OUT: package upgrades from older binaries: the old test package contains this version's binaries"
   build_previous
   for part in update-rpm update-deb; do
     cp -a "$base" "$root"

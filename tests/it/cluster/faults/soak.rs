@@ -252,7 +252,7 @@ async fn random_faults_break_no_guarantee() {
     let faults = trial.played - accidents;
     let minutes = began.elapsed().as_secs() / 60;
     trial.finish().await;
-    eprintln!("EVIDENCE: {faults} faults and {accidents} accidents in {minutes} minutes");
+    eprintln!("EVIDENCE: {faults} faults and {accidents} failure scenarios in {minutes} minutes");
     let missed = Vec::from_iter(missed(&kinds)).join(", ");
     if !missed.is_empty() {
         assert!(chosen.is_some() || seconds < COMPLETE_SECONDS, "never played: {missed}");
