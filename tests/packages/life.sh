@@ -134,7 +134,9 @@ administer_without_root() {
   run_on 3 'useradd --create-home --no-user-group operator'
   check "a user without a certificate is told the command" fails_with 'etcd join' as_operator etcdctl --command-timeout=1s get first
   run_on 3 "USER=operator; $(sed 's/.*(sudo \(.*\))"$/\1/' "$blocks/not-root")"
-  check "a user joins with one command" as_operator sh -c "$(sed "s|\"\$(sudo .*|$token|" "$blocks/not-root")"
+  check "a user joins with one command" save_output "$work/hosts/joined" \
+    as_operator sh -c "$(sed "s|\"\$(sudo .*|$token|" "$blocks/not-root")"
+  keep_transcript "$transcripts" "$blocks/not-root" <"$work/hosts/joined"
   check "and needs no flags" as_operator etcdctl member list
   check "rejoin asks for root" fails_with 'as root' as_operator etcd rejoin
 }

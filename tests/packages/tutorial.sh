@@ -40,6 +40,16 @@ become_the_application() {
 }
 has_tutorial_keys() { holds "$1" greeting hello && holds "$1" shop/currency EUR && holds "$1" shop/status open; }
 
+# The tutorial leaves the root CA's key on db1, which is enough to recover from the loss of every issuer.
+recover_lost_issuers() {
+  local number
+  cp "$(host_root 1)/etc/etcd/pki-issuer/ca/root.key" "$(host_root 2)/root/"
+  for number in 1 2 3; do run_on "$number" 'systemctl stop etcd-issuer; find /etc/etcd/pki-issuer -mindepth 1 -delete'; done
+  play_on 2 "$blocks/recover"
+  eventually "host 3 renews its certificates at the new issuer" on 3 etcd cert renew --force
+  eventually "the application's certificate still works" has_tutorial_keys 3
+}
+
 follow_the_tutorial() {
   local block number
   work=$work/tutorial
@@ -59,4 +69,5 @@ follow_the_tutorial() {
   eventually "the hashes are equal" hashes_are_equal 1
   check "the application's certificate will be renewed" on 2 systemctl is-active etcd-applications.timer
   eventually "the archive is intact" on 1 etcdctl archive verify --archive /var/lib/etcd-archive
+  recover_lost_issuers
 }
