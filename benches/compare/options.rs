@@ -21,7 +21,7 @@ usage: cargo bench --bench compare -- [OPTIONS]
                      are left out
   --seconds N        length of one measurement (4)
   --rounds N         how often etcd and ours take turns; the median counts (3)
-  --periods N        measured periods of two minutes in the ordinary life (4)
+  --periods N        measured periods of two minutes in the ordinary load (4)
   --sets NAME,NAME   ordinary: 100 puts a second, idle members, large values for ten seconds;
                      steady: the bytes that 100 puts a second write in six minutes and afterwards;
                      production: three members, near and distant, large values, a mutex; stages: the
@@ -126,7 +126,7 @@ pub(crate) struct Scale {
     pub(crate) length: Duration,
     /// How long large values overwrite their keys.
     pub(crate) sustained: Duration,
-    /// The time between two compactions of the ordinary life, and how many are measured.
+    /// The time between two compactions of the ordinary load, and how many are measured.
     pub(crate) period: Duration,
     pub(crate) periods: u64,
     /// How long the steady puts last, and how long the disk must then be quiet.

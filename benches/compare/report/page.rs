@@ -4,7 +4,7 @@ use crate::figures::{Figure, Row};
 use crate::report::estimate;
 use crate::workloads::Set;
 use crate::workloads::big::grouped;
-use crate::workloads::ordinary::{IDLE, LIFE};
+use crate::workloads::ordinary::{IDLE, LOAD};
 use crate::workloads::steady::STEADY;
 
 /// A table line: the start of the workload's title, the figure, and the line's label.
@@ -32,9 +32,9 @@ const ORDINARY: &[Table] = &[
     (
         "three members",
         &[
-            (LIFE, Figure::Rate, "puts/s"),
-            (LIFE, Figure::Cpu, "server CPU, µs/put"),
-            (LIFE, Figure::ResidentMean, "resident memory, MB"),
+            (LOAD, Figure::Rate, "puts/s"),
+            (LOAD, Figure::Cpu, "server CPU, µs/put"),
+            (LOAD, Figure::ResidentMean, "resident memory, MB"),
         ],
     ),
     (

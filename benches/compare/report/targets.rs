@@ -1,7 +1,7 @@
 //! The performance targets, and their evaluation against a run.
 
 use crate::figures::{Figure, Row, Subject};
-use crate::workloads::ordinary::{IDLE, LIFE};
+use crate::workloads::ordinary::{IDLE, LOAD};
 use crate::workloads::steady::STEADY;
 use crate::workloads::{ECHO, Set};
 
@@ -26,8 +26,8 @@ use Bound::{Max, MaxRatio, Min, MinRatio, NearEcho};
 /// (prefix of the row's name, requests in flight if it matters, figure, limit).
 const TARGETS: &[(&str, Option<usize>, Figure, Bound)] = &[
     (STEADY, None, Figure::Written, MaxRatio(0.8)),
-    (LIFE, None, Figure::Cpu, MaxRatio(0.3)),
-    (LIFE, None, Figure::ResidentMean, MaxRatio(0.5)),
+    (LOAD, None, Figure::Cpu, MaxRatio(0.3)),
+    (LOAD, None, Figure::ResidentMean, MaxRatio(0.5)),
     (IDLE, None, Figure::IdleCpu, MaxRatio(0.4)),
     (IDLE, None, Figure::Resident, MaxRatio(0.5)),
     ("overwrites of 100 KB", None, Figure::Rate, MinRatio(1.5)),

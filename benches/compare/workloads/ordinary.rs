@@ -20,7 +20,7 @@ use crate::server::Server;
 use crate::workloads::Sink;
 use crate::workloads::step::within;
 
-pub(crate) const LIFE: &str = "ordinary life";
+pub(crate) const LOAD: &str = "ordinary load";
 pub(crate) const IDLE: &str = "idle afterwards";
 
 const PUTS_PER_SECOND: u64 = 100;
@@ -60,7 +60,7 @@ pub(crate) async fn run(
     let limit = scale.period * u32::try_from(scale.periods + 1)? + options.timeout;
     let watched = within(limit, follow(&mut watcher, puts));
     let (sample, ()) = tokio::try_join!(life.measure(server, scale.periods), watched)?;
-    sink(LIFE.to_owned(), 0, sample.into());
+    sink(LOAD.to_owned(), 0, sample.into());
     sink(IDLE.to_owned(), 0, idle(server, scale.period / 4).await?.into());
     Ok(())
 }

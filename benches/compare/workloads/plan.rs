@@ -9,7 +9,7 @@ use crate::workloads::cost::Load;
 use crate::workloads::distant::Role;
 use crate::workloads::fairness::Flood;
 use crate::workloads::large::{Action, Store};
-use crate::workloads::ordinary::LIFE;
+use crate::workloads::ordinary::LOAD;
 use crate::workloads::requests::Operation;
 use crate::workloads::steady::STEADY;
 use crate::workloads::tool::Verb;
@@ -88,7 +88,7 @@ fn ordinary() -> Vec<Workload> {
         ..Workload::new(name, in_flight, 1, kind)
     };
     vec![
-        Workload { layout: Layout::Three, once: true, ..one(LIFE, 0, Kind::Ordinary) },
+        Workload { layout: Layout::Three, once: true, ..one(LOAD, 0, Kind::Ordinary) },
         one("overwrites of 100 KB", 16, Kind::Overwrites(100_000)),
         one("overwrites of 10 KB", 16, Kind::Overwrites(10_000)),
         Workload {
