@@ -25,7 +25,7 @@ note_shipped() { # FOLDER
 record() { # STEP EXIT-CODE COMMIT LOG
   local programs
   case $1 in
-  test | processes | searches | compat* | faults | fleet | upgrade | lives | hardened | imports)
+  test | processes | searches | compat* | faults | fleet | upgrade | lives | seeds | hardened | imports)
     programs="debug${ETCD_SUBJECT_DIR:+ and those of ETCD_SUBJECT_DIR}"
     ;;
   e2e | operations | advice | packages | newcomer | fips) programs="debug" ;;
