@@ -106,7 +106,7 @@ TEXT
 }
 
 # Refuses what no consent would make safe. Otherwise it sets $found to a reason for refusing, and $other to one of:
-#   member   etcd.service starts another etcd as /usr/bin/etcd, so the package can go on with that member
+#   member   etcd.service starts another etcd as /usr/bin/etcd, so the package can migrate that member
 #   remains  there is no /usr/bin/etcd and nothing runs, but another etcd has left its data or its unit
 # Both are empty if there is no other etcd.
 find_other_etcd() { # [yes, if another package of etcd is installed]
@@ -148,7 +148,7 @@ displaces_unit() {
   { [ "$unit" -ef /usr/lib/systemd/system/etcd.service ] || [ "$unit" -ef /lib/systemd/system/etcd.service ]; } &&
     ! is_our_unit "$unit"
 }
-# That unit goes on as the administrator's, so that no default of ours applies to its member.
+# That unit is kept as the administrator's unit, so that no default of ours applies to its member.
 keep_unit() {
   displaces_unit || return 0
   if [ -L $kept_unit ] && [ ! -f $kept_unit ]; then

@@ -8,7 +8,7 @@ serviceAccountName: {{ quote . }}
 {{- end }}
 {{- end }}
 
-{{/* A ReadWriteOnce claim can be shared by the pods of one node. */}}
+{{/* A ReadWriteOnce PVC can be shared by the pods of one node. */}}
 {{- define "etcd.besideFirstPod" -}}
 affinity:
   podAffinity:

@@ -14,7 +14,7 @@ spec:
     spec:
       {{- include "etcd.archivePod" . | nindent 6 }}
       {{- if and .Values.restore.id .Values.archive.claim }}
-      # The restore needs the archive's claim on the node of the first member.
+      # The restore needs the archive's PVC on the node of the first member.
       {{- include "etcd.besideFirstPod" . | nindent 6 }}
       {{- end }}
       containers:

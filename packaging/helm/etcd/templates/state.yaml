@@ -3,7 +3,7 @@
 {{- if eq .Values.tls.source "builtin" }}
 {{- $secrets = prepend (include "etcd.userSecrets" . | fromYaml | values | sortAlpha) (include "etcd.caSecret" .) }}
 {{- end }}
-{{- /* The record and the CAs last as long as the claims. */}}
+{{- /* The record and the CAs last as long as the PVCs. */}}
 {{- $keep := dict }}
 {{- if ne (toString (.Values.persistentVolumeClaimRetentionPolicy).whenDeleted) "Delete" }}
 {{- $keep = dict "helm.sh/resource-policy" "keep" "argocd.argoproj.io/sync-options" "Prune=false,Delete=false" "kustomize.toolkit.fluxcd.io/prune" "disabled" }}

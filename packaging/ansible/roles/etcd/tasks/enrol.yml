@@ -7,7 +7,7 @@
            ansible_play_batch | map('extract', hostvars) | selectattr('_etcd_enrolled.rc', 'defined')
            | selectattr('_etcd_enrolled.rc', 'eq', 1) | map(attribute='inventory_hostname') | list) }}
 
-# The program bootstraps only while all prepared machines wait for it, so silent members cause no second cluster.
+# etcd bootstraps only while all prepared machines are waiting, so silent members cause no second cluster.
 - name: Form a new cluster
   when: _etcd_issuers | length == 0
   vars:
