@@ -288,6 +288,7 @@ there_and_back() {
   both_are_there
   ok "Debian's etcd is not installed over ours"
   goes_back_to_debian
+  eventually play /guest/blocks/go-health
   refused test -e /usr/lib/systemd/system/etcd-renew.service
   [ "$(plain get --print-value-only of-old)" = theirs ]
   changes_nothing "$by_apt_steps" apt-get install --purge etcd

@@ -15,6 +15,8 @@ installs_as_readme_says() {
 
 back_to_installed() {
   systemctl disable --quiet --now etcd-archive etcd
+  # The next page must not wait for a backup of this installation.
+  systemctl stop etcd-backup.service
   # Starts in quick succession are this test's, not a reader's.
   systemctl reset-failed
   rm -rf /etc/etcd /etc/systemd/system/etcd.service.d /srv/etcd-data

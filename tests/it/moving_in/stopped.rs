@@ -122,6 +122,11 @@ fn keys_of_version_2_are_dropped_only_on_request() {
         let content = "v2 keys 2, v2 directories 1, v2 TTLs 0";
         let checked = check(&source);
         assert!(!checked.status.success() && err(&checked).contains(content), "{}", err(&checked));
+        let folders = [("/var/lib/etcd/default", "data")];
+        let mut block = documented("etcd-3.3.md", "etcdutl check", &folders);
+        let counted = block.command.current_dir(source.home()).output().unwrap();
+        assert_eq!(counted.status.code(), Some(1));
+        block.assert_shows(&String::from_utf8_lossy(&counted.stdout));
         let (done, said) = import(&source, &[]);
         assert!(done && said.contains(&format!("roles 0, {content}")), "{said}");
         assert!(!said.contains("left behind"), "{said}");
