@@ -31,9 +31,11 @@ timed_test() { # ARGUMENT... -- ARGUMENT-OF-LIBTEST...
     -Z unstable-options --report-time
 }
 
+# A step may set further arguments of `cargo test` here.
+cargo_options=()
 run_tests() { # SELECTION ARGUMENT-OF-LIBTEST...
   # shellcheck disable=SC2086 # the arguments are split into words
-  timed_test ${selection[$1]} "${@:2}"
+  timed_test "${cargo_options[@]}" ${selection[$1]} "${@:2}"
 }
 
 # Prints each test as "PROGRAM NAME".
