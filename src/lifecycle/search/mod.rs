@@ -34,8 +34,9 @@ mod way_back;
 mod world;
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::fmt;
 
-use events::{Bounds, Event};
+use events::{Accident, Bounds, Event};
 use properties::{Exception, Violation};
 use world::World;
 
@@ -45,8 +46,30 @@ struct Outcome {
     states: usize,
     /// The shortest story that needs each exception.
     exceptions: BTreeMap<Exception, String>,
-    /// The first violation that no exception covers, and its story.
-    failure: Option<(Violation, String)>,
+    /// The violations that no exception covers, once for each set of accidents, as they were found.
+    failures: Vec<Failure>,
+}
+
+impl Outcome {
+    fn first_violation(&self) -> Option<Violation> {
+        self.failures.first().map(|failure| failure.violation)
+    }
+
+    fn report(&self) -> String {
+        self.failures.iter().map(Failure::to_string).collect()
+    }
+}
+
+struct Failure {
+    violation: Violation,
+    accidents: Vec<Accident>,
+    story: String,
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{:?} with {:?}, after\n{}", self.violation, self.accidents, self.story)
+    }
 }
 
 /// How each state was first reached: from which earlier one, and by which event.
@@ -76,7 +99,9 @@ struct Search {
     struck: BTreeMap<u64, (usize, Event, World)>,
 }
 
+/// Goes on after a violation, so that one fault cannot hide another. A planted bug needs only one story.
 fn search(first: World, bounds: Bounds) -> Outcome {
+    let has_planted_bug = first.bug.is_some();
     let mut search = Search {
         bounds,
         outcome: Outcome::default(),
@@ -85,7 +110,7 @@ fn search(first: World, bounds: Bounds) -> Outcome {
         queue: VecDeque::from([(0, first)]),
         struck: BTreeMap::new(),
     };
-    while search.outcome.failure.is_none() {
+    while !has_planted_bug || search.outcome.failures.is_empty() {
         match search.queue.pop_front() {
             Some((state, world)) => search.expand(state, &world),
             None if search.struck.is_empty() => break,
@@ -154,7 +179,12 @@ impl Search {
                 matches!(violation, Violation::SecondHistory | Violation::UnnoticedByStrangers)
             }
             None => {
-                self.outcome.failure.get_or_insert_with(|| (violation, story()));
+                let is_same =
+                    |it: &Failure| it.violation == violation && it.accidents == world.accidents;
+                if !self.outcome.failures.iter().any(is_same) {
+                    let accidents = world.accidents.clone();
+                    self.outcome.failures.push(Failure { violation, accidents, story: story() });
+                }
                 false
             }
         }

@@ -32,7 +32,7 @@ fn search_all(count: usize, bounds: Bounds) -> BTreeSet<Exception> {
     search_each(first_states(count), bounds)
 }
 
-/// Fails with the shortest story of a violation, and returns the exceptions that were needed.
+/// Fails with the shortest story of each violation, and returns the exceptions that were needed.
 fn search_each(firsts: Vec<(String, World)>, bounds: Bounds) -> BTreeSet<Exception> {
     let mut needed = BTreeSet::new();
     for (name, mut first) in firsts {
@@ -42,10 +42,8 @@ fn search_each(firsts: Vec<(String, World)>, bounds: Bounds) -> BTreeSet<Excepti
         }
         let began = Instant::now();
         let outcome = search(first, bounds);
-        if let Some((violation, story)) = outcome.failure {
-            panic!("{name}: {violation:?} after\n{story}");
-        }
         println!("{name}: {} states in {:.1?}", outcome.states, began.elapsed());
+        assert!(outcome.failures.is_empty(), "{name}:\n{}", outcome.report());
         for (exception, story) in outcome.exceptions {
             if needed.insert(exception) {
                 println!("the exception \"{}\" is needed after\n{story}", exception.name());
@@ -82,7 +80,7 @@ fn the_rules_that_lost_data_or_accused_a_member_are_found_out() {
     let pods = World::new(Setup::Pods, 3);
     let lost_record = pods_after(&[Event::Strike(Accident::LostConfigMap, 0, Group(0))]);
     let short = Bounds { max_steps: 1, ..bounds(Grain::Coarse, 3) };
-    assert_eq!(search(lost_record.clone(), short).failure, None);
+    assert_eq!(search(lost_record.clone(), short).report(), "");
     let one_accident = bounds(Grain::Coarse, 1);
     for (bug, first, bounds, expected) in [
         (Bug::ConversionForgetsWhoServed, &converted, one_accident, Violation::LostWrite),
@@ -96,10 +94,9 @@ fn the_rules_that_lost_data_or_accused_a_member_are_found_out() {
         (Bug::SurvivorIsNotCompared, &pods, one_accident, Violation::LostWrite),
         (Bug::ClaimsAreNotRead, &lost_record, short, Violation::NewCas),
     ] {
-        let failure = search(World { bug: Some(bug), ..first.clone() }, bounds).failure;
-        let (violation, story) = failure.unwrap_or_else(|| panic!("nobody noticed {bug:?}"));
-        println!("{bug:?}: {violation:?} after\n{story}");
-        assert_eq!(violation, expected, "{bug:?}");
+        let outcome = search(World { bug: Some(bug), ..first.clone() }, bounds);
+        println!("{bug:?}: {}", outcome.report());
+        assert_eq!(outcome.first_violation(), Some(expected), "{bug:?}");
     }
 }
 
@@ -132,9 +129,9 @@ fn each_refusal_of_an_empty_member_prevents_a_loss() {
         (Bug::ConversionCountsAsSilence, converting, Violation::Empty),
     ] {
         let short = Bounds { max_steps: 3, ..bounds(Grain::Coarse, first.accidents.len() + 1) };
-        assert_eq!(search(first.clone(), short).failure, None);
-        let failure = search(World { bug: Some(lifted), ..first }, short).failure;
-        assert_eq!(failure.map(|(violation, _)| violation), Some(loss), "{lifted:?}");
+        assert_eq!(search(first.clone(), short).report(), "");
+        let outcome = search(World { bug: Some(lifted), ..first }, short);
+        assert_eq!(outcome.first_violation(), Some(loss), "{lifted:?}");
     }
 }
 
@@ -257,9 +254,9 @@ fn pods_that_fill_an_emptied_object_without_the_others_are_found_out() {
         (Bug::FirstCopyRefills, rotated, Violation::OutdatedCas),
     ] {
         let short = Bounds { max_steps: 2, ..bounds(Grain::Coarse, first.accidents.len() + 1) };
-        assert_eq!(search(first.clone(), short).failure, None);
-        let failure = search(World { bug: Some(bug), ..first }, short).failure;
-        assert_eq!(failure.map(|(violation, _)| violation), Some(expected), "{bug:?}");
+        assert_eq!(search(first.clone(), short).report(), "");
+        let outcome = search(World { bug: Some(bug), ..first }, short);
+        assert_eq!(outcome.first_violation(), Some(expected), "{bug:?}");
     }
 }
 
