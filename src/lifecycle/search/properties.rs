@@ -3,18 +3,19 @@
 use super::events::Accident;
 use super::world::{Disk, Group, Line, Log, Setup, World};
 use crate::incarnation::FIRST_COUNTED;
+use etcd_base::types::ids::MemberId;
 
 pub(super) type Checked<T = ()> = Result<T, Violation>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Violation {
-    /// One history: a member follows a leader that lacks some of its data or of its entries.
+    /// One lineage: a member follows a leader that lacks some of its data or of its entries.
     Differs,
-    /// One history: a member continues, although it has met a quorum that differs from it.
+    /// One lineage: a member continues, although it has met a quorum that differs from it.
     Unnoticed,
     /// The same, where it is no voter of that cluster.
     UnnoticedByStrangers,
-    /// One history: a member that `etcd recover` has removed runs on beside the recovered one.
+    /// One lineage: a member that `etcd recover` has removed runs on beside the recovered one.
     OutlivesRecovery,
     /// Nothing lost: a leader lacks an acknowledged write that some disk still has, and nobody in its
     /// quorum has gone back to a copy.
@@ -114,7 +115,7 @@ impl World {
             let mut new_stores = quorum
                 .iter()
                 .map(|it| self.store(it))
-                .filter(|it| self.forgetful.contains(&it.id()));
+                .filter(|it| self.may_have_forgotten_the_write(it.id()));
             let is_witnessed = quorum.iter().any(|it| self.has_witness_against(it, quorum))
                 || new_stores.clone().next().is_some()
                     && new_stores.all(|it| it.incarnation() >= Some(FIRST_COUNTED));
@@ -153,6 +154,13 @@ impl World {
     fn lacks_the_write(&self, log: &Log) -> bool {
         let is_kept = self.logs().any(|other| other.line == log.line && other.has_write);
         !log.has_write && is_kept && self.acknowledged == log.line
+    }
+
+    /// A member that was added on the other side of a split has never been asked for the write.
+    fn may_have_forgotten_the_write(&self, id: MemberId) -> bool {
+        let knows_member = |log: &Log| log.seat(id).is_some() || log.removed.contains(&id);
+        let has_write = |log: &&Log| log.has_write && log.line == self.acknowledged;
+        self.forgetful.contains(&id) && self.logs().filter(has_write).any(knows_member)
     }
 
     /// Whether a member of `quorum` has the word of another store under this machine's ID. What the

@@ -233,6 +233,23 @@ fn a_converted_copy_from_before_its_forced_start_catches_up() {
     assert_eq!(world.quorum_of(0, world.running()), Some(Group(0b011)));
 }
 
+#[test]
+fn a_member_that_joined_after_a_copy_is_not_blamed_for_a_write_of_that_copy() {
+    let joining = [
+        gather(0b001),
+        Event::Gather(Group(0b001), Proposal::Add(1)),
+        strike(Accident::Copy, 0),
+        Event::Gather(Group(0b011), Proposal::Add(2)),
+        gather(0b101),
+    ];
+    let split = [gather(0b111), Event::UseSpare(0), Event::Gather(Group(0b001), Proposal::Write)];
+    let joining = after(World::new(Setup::Packages, 3), &joining);
+    for wipes in [&[][..], &[strike(Accident::Wipe, 2)]] {
+        let mut world = after(after(joining.clone(), wipes), &split);
+        assert_eq!(world.play(gather(0b110)), Err(Violation::LostWriteUnwitnessed), "{wipes:?}");
+    }
+}
+
 /// Three pods that have a write, after these events.
 fn pods_after(events: &[Event]) -> World {
     let mut world = World::new(Setup::Pods, 3);
