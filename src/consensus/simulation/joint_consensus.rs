@@ -93,7 +93,7 @@ impl Cluster {
             // `UrlExists` means that an earlier request succeeded and its response was lost.
             let is_made = |error| error == ChangeError::UrlExists;
             let via = self.retry_change(old, self.change(exchange), is_made).await;
-            let id = known(&via, &address(new)).await;
+            let id = successor(&via, self.slots[&old].id, &address(new)).await;
             self.comes(new, id).await;
         }
         if self.world.chance(300) {
@@ -120,10 +120,12 @@ impl Cluster {
     }
 }
 
-/// Waits until `via` knows a member at `address`, and returns its ID.
-pub(super) async fn known(via: &Arc<Running>, address: &str) -> MemberId {
+/// Waits until `via` knows the successor of `old` at `address`, and returns its ID. A member that
+/// lags may still list `old` there.
+pub(super) async fn successor(via: &Arc<Running>, old: MemberId, address: &str) -> MemberId {
     loop {
-        let members = via.node.members();
+        let mut members = via.node.members();
+        members.retain(|member| member.id != old);
         let found = members.iter().find(|member| member.peer_urls.iter().any(|url| url == address));
         if let Some(member) = found {
             return member.id;

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::joint_consensus::known;
+use super::joint_consensus::successor;
 use super::member::{Crash, ELECTION, Running};
 use super::network::address;
 use super::run::Cluster;
@@ -57,7 +57,7 @@ impl Cluster {
         let add = Change::Add { peer_urls: vec![address(index)], is_learner: true };
         // `UrlExists` means that an earlier request succeeded and its response was lost.
         let via = self.retry_change(index, add, |error| error == ChangeError::UrlExists).await;
-        let id = known(&via, &address(index)).await;
+        let id = successor(&via, old, &address(index)).await;
         self.slots.get_mut(&index).unwrap().renew(id);
         self.keep_starting(index).await;
         if self.world.chance(300) {
