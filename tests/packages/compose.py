@@ -1,7 +1,9 @@
 """compose.py FILE IMAGE: plays the services of the Compose file, each with an address and its name in /etc/hosts."""
 
 import json
+import os
 import pathlib
+import re
 import shlex
 import shutil
 import subprocess
@@ -9,16 +11,19 @@ import sys
 
 import yaml
 from containers import Container, Image, eventually, system
-from documented import mismatch
+from documented import OUTPUTS, mismatch
 
 services = yaml.safe_load(pathlib.Path(sys.argv[1]).read_text())["services"]
 image = Image(sys.argv[2])
 MEMBERS = ["etcd1", "etcd2", "etcd3"]
 PKI = "/etc/etcd/pki"
+BUMP = 1_000_000_000
 PLAYED = {"command", "environment", "volumes", "depends_on", "healthcheck", "restart"}
 NOT_PLAYED = {"image", "pull_policy", "ports", "cap_drop", "security_opt"}
 lasting = [name for name, service in services.items() if "restart" in service]
 volumes, containers = {}, {}
+# The operator's working directory.
+workdir = image.volume("/operator").resolve()
 
 
 def make_network():
@@ -35,14 +40,18 @@ def make_network():
     image.hosts.write_text("\n".join(lines) + "\n")
 
 
-def start(name, *more):
-    service = services[name]
-    assert service.keys() <= PLAYED | NOT_PLAYED, f"{name} has keys that this test does not know"
+def mounts_of(name):
     mounts = {}
-    for volume, target in (entry.split(":") for entry in service["volumes"]):
+    for volume, target in (entry.split(":") for entry in services[name]["volumes"]):
         if volume not in volumes:
             volumes[volume] = image.volume(target)
         mounts[target] = volumes[volume]
+    return mounts
+
+
+def start(name, *more):
+    service, mounts = services[name], mounts_of(name)
+    assert service.keys() <= PLAYED | NOT_PLAYED, f"{name} has keys that this test does not know"
     arguments, network = [*shlex.split(service["command"]), *more], name if name in lasting else None
     containers[name] = Container(image, arguments, volumes=mounts, variables=service["environment"], network=network)
     return containers[name]
@@ -78,6 +87,45 @@ def compose_exec(*words):
     return eventually(f"{words} succeeds", lambda: containers[words[3]].run(*words[4:]))
 
 
+def compose_run(name, command, more_mounts):
+    """Runs `command` in place of the service's and under its name, on a terminal at which the operator answers yes."""
+    flags = shlex.split(services[name]["command"])[1:]
+    assert command[-len(flags) :] == flags, f"the manual does not repeat the flags of {name}"
+    mounts, variables = mounts_of(name) | more_mounts, services[name]["environment"]
+    keyboard, terminal = os.openpty()
+    os.write(keyboard, b"y\n")
+    Container(image, command, volumes=mounts, variables=variables, network=name, stdin=terminal).wait()
+    os.close(keyboard)
+    os.close(terminal)
+
+
+def follow(heading):
+    """Performs the commands under a heading of the manual, as they are printed."""
+    page = (OUTPUTS["SOURCE"] / "docs/deploy/containers.md").read_text()
+    block = re.search(r"(?ms)^```sh compose\n(.*?)^```", page.split(f"\n### {heading}\n")[1])[1]
+    for line in block.replace("\\\n", "").splitlines():
+        words = [word.replace("$PWD", str(workdir)) for word in shlex.split(line)]
+        match words:
+            case ["chmod", *_]:
+                subprocess.run(words, cwd=workdir, check=True)
+            case ["docker", "compose", "stop", name]:
+                containers[name].stop()
+            case ["docker", "compose", "up", "--detach"]:
+                up()
+            case ["docker", "compose", "exec", *_]:
+                compose_exec(*words)
+            case ["docker", "compose", "cp", source, "."]:
+                # All containers share the image's files here. The copy keeps its mode, and belongs to the operator.
+                shutil.copy(image.root / source.split(":/")[1], workdir)
+            case ["docker", "compose", "run", "--rm", "--use-aliases", "--volume", volume, name, *command]:
+                source, target = volume.split(":", 1)
+                compose_run(name, command, {target: pathlib.Path(source)})
+            case ["docker", "compose", "run", "--rm", "--use-aliases", name, *command]:
+                compose_run(name, command, {})
+            case _:
+                raise AssertionError(f"this test does not know the command: {line}")
+
+
 def on_host(program, *words):
     """Runs beside the files that the manual copies. The network of etcd1 stands in for its published port."""
     folder = image.volume("/client")
@@ -95,6 +143,10 @@ def check_output(section, run=compose_exec):
 def voters():
     members = json.loads(etcdctl("etcd3", "member", "list", "-w", "json"))["members"]
     return {member["name"]: member["ID"] for member in members if "name" in member and not member.get("isLearner")}
+
+
+def revision():
+    return json.loads(etcdctl("etcd3", "get", "foo", "-w", "json"))["header"]["revision"]
 
 
 def all_serve_foo():
@@ -142,22 +194,50 @@ def renews_certificates():
     all_serve_foo()
 
 
-def founds_nothing_without_a_majority():
-    lose_data("etcd1", "etcd2")
-    for name in ("etcd1", "etcd2"):
+def founds_nothing_without(*names):
+    lose_data(*names)
+    for name in names:
         eventually(f"{name} waits", lambda name=name: "cannot rejoin the cluster yet" in containers[name].output())
         assert not list(volumes[f"{name}-data"].glob("*/member/snap")), f"{name} has begun a store"
+
+
+def all_are_back():
+    eventually("all three vote again", lambda: len(voters()) == 3)
+    all_serve_foo()
+
+
+def recovers_from_the_survivor():
+    before = revision()
+    founds_nothing_without("etcd1", "etcd2")
     assert etcdctl("etcd3", "get", "--consistency=s", "foo") == "foo\nbar"
-    # The manual's way out.
+    follow("Recover from lost volumes")
+    all_are_back()
+    assert revision() >= before + BUMP, "clients would keep their caches"
+    check_output("deploy/containers.md#recover-from-lost-volumes")
+
+
+def survives_a_forced_start():
+    founds_nothing_without("etcd1", "etcd2")
+    assert etcdctl("etcd3", "get", "--consistency=s", "foo") == "foo\nbar"
     for name in lasting:
         containers[name].stop()
     start("etcd3", "--force-new-cluster")
     eventually("etcd3 serves alone", lambda: "ready to serve client requests" in containers["etcd3"].output())
     containers["etcd3"].stop()
     up()
-    eventually("all three vote again", lambda: len(voters()) == 3)
-    all_serve_foo()
+    all_are_back()
     check_output("deploy/containers.md#recover-from-lost-volumes")
+
+
+def restores_a_snapshot():
+    follow("Save a snapshot")
+    etcdctl("etcd1", "put", "foo", "after the snapshot")
+    before = revision()
+    founds_nothing_without(*MEMBERS)
+    follow("Restore a snapshot")
+    all_are_back()
+    assert revision() > before, "the revision has gone back"
+    check_output("deploy/containers.md#restore-a-snapshot")
 
 
 make_network()
@@ -165,7 +245,9 @@ try:
     starts_with_mutual_tls()
     mends_a_lost_volume()
     renews_certificates()
-    founds_nothing_without_a_majority()
+    recovers_from_the_survivor()
+    survives_a_forced_start()
+    restores_a_snapshot()
 except AssertionError:
     for name in lasting:
         if name in containers:

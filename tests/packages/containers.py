@@ -48,9 +48,12 @@ class Image:
 
 
 class Container:
-    """`entrypoint` is Kubernetes' `command`, `volumes` maps paths inside to the host's, `network` is a namespace."""
+    """`entrypoint` is Kubernetes' `command`, `volumes` maps paths inside to the host's, `network` is a namespace.
 
-    def __init__(self, image, arguments=(), *, entrypoint=None, volumes=None, variables=None, network=None):
+    A path inside that ends in `:ro` is mounted read-only.
+    """
+
+    def __init__(self, image, arguments=(), *, entrypoint=None, volumes=None, variables=None, network=None, stdin=None):
         self.image, self.network = image, network
         anonymous = {target: image.volume(target) for target in image.config["Volumes"].keys() - (volumes or {}).keys()}
         self.volumes = anonymous | (volumes or {})
@@ -58,7 +61,7 @@ class Container:
         self.command = [*(entrypoint or image.config["Entrypoint"]), *arguments]
         self.log = pathlib.Path(tempfile.mkdtemp(dir=image.folder)) / "log"
         with self.log.open("w") as log:
-            self.process = subprocess.Popen(self._launcher(self.command), stdout=log, stderr=log)
+            self.process = subprocess.Popen(self._launcher(self.command), stdin=stdin, stdout=log, stderr=log)
 
     def _launcher(self, command):
         root, config = self.image.root, self.image.config
@@ -66,9 +69,9 @@ class Container:
         for target, source in sorted(
             {"/dev": pathlib.Path("/dev"), "/etc/hosts": self.image.hosts, **self.volumes}.items()
         ):
-            inside = root / target.lstrip("/")
+            inside = root / target.lstrip("/").removesuffix(":ro")
             inside.mkdir(parents=True, exist_ok=True) if source.is_dir() else inside.touch()
-            steps.append(["mount", "--rbind", source, inside])
+            steps.append(["mount", "--rbind", *(["--read-only"] if target.endswith(":ro") else []), source, inside])
         (root / "proc").mkdir(exist_ok=True)
         steps.append(["mount", "-t", "proc", "proc", root / "proc"])
         user, group = config["User"].split(":")
