@@ -35,7 +35,7 @@
 - name: Set up the host, unless check mode has left out its package
   when: not (ansible_check_mode and not _etcd_is_running and _etcd_package is changed)
   block:
-    - name: Check that the binary is not the Go etcd
+    - name: Check that the program is not the Go etcd
       ansible.builtin.command: etcd --version
       register: _etcd_program
       check_mode: false
