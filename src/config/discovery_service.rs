@@ -19,9 +19,11 @@ have different defaults:
 
 ";
 
+pub(super) const NAME: &str = "discovery";
+
 /// Defaults of the discovery service, so that it shares no directory or port with a local member.
 const DEFAULTS: [(&str, &str); 5] = [
-    (Member::NAME.name, "discovery"),
+    (Member::NAME.name, NAME),
     (Member::LISTEN_CLIENT_URLS.name, "http://0.0.0.0:8087"),
     (Member::ADVERTISE_CLIENT_URLS.name, "http://localhost:8087"),
     (Member::LISTEN_PEER_URLS.name, "http://127.0.0.1:0"),

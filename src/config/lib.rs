@@ -36,6 +36,7 @@ mod invisible;
 pub mod key_sources;
 mod load;
 mod member_file;
+mod nearby;
 mod overrides;
 mod owners;
 mod pki;
@@ -81,6 +82,8 @@ pub use flags::{server_flags, split_server_flags};
 pub use load::Launch;
 #[doc(hidden)]
 pub use member_file::{MemberFile, RecordedMember};
+#[doc(hidden)]
+pub use nearby::MemberData;
 #[doc(hidden)]
 pub use pki::near_quota_file;
 #[doc(hidden)]

@@ -1,7 +1,7 @@
 //! How systemd starts `etcd.service`, read from the unit, its drop-ins and its environment files (systemd.exec(5)).
 //! `systemctl show` would need a running systemd, and does not say which line set a variable.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
@@ -54,15 +54,25 @@ impl Service {
 
     /// Like [`Self::find`], for the unit `name`.
     pub fn find_unit(name: &str, unit_path: Option<&str>) -> Option<Self> {
-        let path = match unit_path {
-            Some(path) if !path.ends_with(':') => path.to_owned(),
-            first => format!("{}{UNIT_PATH}", first.unwrap_or_default()),
-        };
-        let directories = path.split(':').filter(|directory| !directory.is_empty());
-        let directories: Vec<PathBuf> = directories.map(PathBuf::from).collect();
+        let directories = directories(unit_path);
         let unit =
             directories.iter().map(|directory| directory.join(name)).find(|unit| unit.exists())?;
         unit.is_file().then_some(Self { unit, directories })
+    }
+
+    /// Every service that is not masked. `etcd.service` comes before its aliases.
+    pub fn all(unit_path: Option<&str>) -> Vec<Self> {
+        let entries = directories(unit_path).into_iter().flat_map(std::fs::read_dir).flatten();
+        let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+        let others: BTreeSet<String> =
+            names.filter(|name| name.ends_with(".service") && name != UNIT).collect();
+        let names = std::iter::once(UNIT).chain(others.iter().map(String::as_str));
+        names.filter_map(|name| Self::find_unit(name, unit_path)).collect()
+    }
+
+    /// The unit's name, such as `etcd.service`.
+    pub fn name(&self) -> String {
+        self.unit.file_name().unwrap_or_default().to_string_lossy().into_owned()
     }
 
     /// Whether a target wants the unit `name`, as after `systemctl enable`.
@@ -130,7 +140,7 @@ impl Service {
     fn directives(&self) -> Result<Vec<Directive>, String> {
         let mut directives = Vec::new();
         for path in std::iter::once(self.unit.clone()).chain(self.drop_ins()) {
-            directives.extend(directives_of(&path, &read(&path, false)?));
+            directives.extend(directives_of(&self.name(), &path, &read(&path, false)?));
         }
         Ok(directives)
     }
@@ -180,6 +190,14 @@ impl Service {
             .filter(|path| path.extension().is_some_and(|end| end == "conf"))
             .collect()
     }
+}
+
+fn directories(unit_path: Option<&str>) -> Vec<PathBuf> {
+    let path = match unit_path {
+        Some(path) if !path.ends_with(':') => path.to_owned(),
+        first => format!("{}{UNIT_PATH}", first.unwrap_or_default()),
+    };
+    path.split(':').filter(|directory| !directory.is_empty()).map(PathBuf::from).collect()
 }
 
 /// The assignments to `key`. In a unit file, an empty assignment resets a list.
@@ -237,7 +255,7 @@ fn set(launch: &mut Launch, assignment: &str, source: &str) {
     }
 }
 
-fn directives_of(path: &Path, text: &str) -> Vec<Directive> {
+fn directives_of(unit: &str, path: &Path, text: &str) -> Vec<Directive> {
     let mut directives = Vec::new();
     let mut in_service = false;
     let text = with_unix_line_ends(text.trim_start_matches('\u{feff}'));
@@ -251,7 +269,7 @@ fn directives_of(path: &Path, text: &str) -> Vec<Directive> {
             in_service = line == "[Service]";
         } else if let Some((key, value)) = line.split_once('=').filter(|_| in_service) {
             let key = key.trim().to_owned();
-            let value = specifiers(value.trim());
+            let value = specifiers(unit, value.trim());
             directives.push(Directive {
                 key,
                 value,
@@ -263,14 +281,15 @@ fn directives_of(path: &Path, text: &str) -> Vec<Directive> {
 }
 
 /// Expands the `%` specifiers that etcd's units commonly use, and leaves the others.
-fn specifiers(text: &str) -> String {
+fn specifiers(unit: &str, text: &str) -> String {
+    let stem = unit.trim_end_matches(".service");
     let system = rustix::system::uname();
     let host = system.nodename().to_string_lossy();
     let machine = || std::fs::read_to_string("/etc/machine-id").unwrap_or_default();
     let parts = text.split("%%").map(|part| {
         let part =
             part.replace("%H", &host).replace("%l", host.split('.').next().unwrap_or_default());
-        let part = part.replace("%p", "etcd").replace("%N", "etcd").replace("%n", UNIT);
+        let part = part.replace("%p", stem).replace("%N", stem).replace("%n", unit);
         if part.contains("%m") { part.replace("%m", machine().trim()) } else { part }
     });
     parts.collect::<Vec<_>>().join("%")

@@ -51,7 +51,6 @@ pub enum Advice {
         path: PathBuf,
     },
     SyncClock,
-    MakeCertificates,
     /// `issuer` is the issuer's URL, unless it has the usual port.
     CreateToken {
         member: String,
@@ -112,7 +111,6 @@ impl Advice {
             Self::OwnFiles => "own-files",
             Self::ProtectKey { .. } => "protect-key",
             Self::SyncClock => "sync-clock",
-            Self::MakeCertificates => "make-certificates",
             Self::CreateToken { .. } => "create-token",
             Self::StartIssuer { .. } => "start-issuer",
             Self::RenewCertificates => "renew-certificates",
@@ -166,7 +164,6 @@ impl Advice {
             }
             Self::ProtectKey { path } => account(on)?.chmod_command(path),
             Self::SyncClock => on.unit().map(|_| "timedatectl set-ntp true".to_owned()),
-            Self::MakeCertificates => Some(CertTask::Init.without_dir()),
             Self::CreateToken { member, can_issue, issuer } => {
                 Some(cert(token_task(member, *can_issue))? + &flag("issuer", issuer.as_deref()))
             }
@@ -249,7 +246,6 @@ impl Advice {
                 format!("let only the member's user read {}", path.display())
             }
             Self::SyncClock => "turn on clock synchronization".to_owned(),
-            Self::MakeCertificates => "make certificates".to_owned(),
             Self::CreateToken { member, can_issue, .. } => {
                 format!("run `{}` with its --pki-dir", token_task(member, *can_issue).without_dir())
             }

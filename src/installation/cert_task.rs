@@ -9,6 +9,8 @@ use etcd_base::types::shell::{shell_path, shell_word};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CertTask<'a> {
     Init,
+    /// Make the CAs and certificates, also beside a member that has its own settings.
+    InitCertificates,
     /// Make the certificates of a member that other machines can reach.
     InitAtAddress,
     /// Move the service from localhost to an address.
@@ -94,6 +96,7 @@ impl CertTask<'_> {
         let switch = |flag: &'static str, is_on: bool| if is_on { flag } else { "" };
         let words = match self {
             Self::Init => "init",
+            Self::InitCertificates => "cert init",
             Self::InitAtAddress => "init --name NAME --address ADDRESS",
             Self::SetAddress => "init --address ADDRESS --now",
             Self::Join { token } => &format!("join {token}"),

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::process::starts_server;
 use etcd_base::types::pki_files::{CLIENT_PORT, PEER_PORT};
 use etcd_config::{Config, Exit, Launch, Loaded, Service, UnitSettings};
 
@@ -42,6 +43,20 @@ impl Installation {
         let Some(service) = Service::find(unit_path) else { return Ok(None) };
         let (launch, unit) = service.read()?;
         Ok(Some(Self::of_unit(launch, unit)))
+    }
+
+    /// The units of any name that start a server directly, and whose settings can be read.
+    pub fn of_units(unit_path: Option<&str>) -> impl Iterator<Item = Self> {
+        // This leaves the environment files of other programs unread.
+        let runs_etcd = |service: &Service| {
+            let unit = service.settings_for(&Launch::default());
+            unit.is_ok_and(|unit| unit.command_file.is_some() && unit.wrapper.is_none())
+        };
+        let units = Service::all(unit_path).into_iter().filter(runs_etcd);
+        let units = units.filter_map(|service| service.read().ok());
+        units
+            .filter(|(launch, unit)| unit.wrapper.is_none() && starts_server(&launch.args))
+            .map(|(launch, unit)| Self::of_unit(launch, unit))
     }
 
     pub(crate) fn of_unit(launch: Launch, unit: UnitSettings) -> Self {

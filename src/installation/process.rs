@@ -62,10 +62,15 @@ pub fn server_processes() -> Vec<u32> {
     let is_server = |process: &u32| {
         let words = strings(*process, "cmdline").unwrap_or_default();
         words.first().is_some_and(|program| Path::new(program).ends_with("etcd"))
-            && words.get(1).is_none_or(|word| word.as_bytes().starts_with(b"-"))
+            && starts_server(words.get(1..).unwrap_or_default())
     };
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).filter(is_server).collect()
+}
+
+/// Whether these arguments of `etcd` name no subcommand.
+pub(crate) fn starts_server(args: &[OsString]) -> bool {
+    args.first().is_none_or(|word| word.as_bytes().starts_with(b"-"))
 }
 
 fn user(process: u32) -> Option<String> {

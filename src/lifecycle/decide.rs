@@ -50,8 +50,8 @@ fn next_step(facts: &Facts) -> Rule<Step> {
             return Break(Step::Convert { is_alone });
         }
         // A joining member receives all data from the cluster.
-        Contents::Empty(_) if facts.hides_go_data && !flags.joins => {
-            return Break(Step::Refuse(Refusal::HidesGoData));
+        Contents::Empty(_) if facts.hides_data && !flags.joins => {
+            return Break(Step::Refuse(Refusal::HidesData));
         }
         Contents::Empty(_) | Contents::Member(_) => {}
     }

@@ -17,8 +17,8 @@ pub struct Facts {
     pub contents: Contents,
     pub member_file: Result<Option<Remembered>, MemberFileError>,
     pub awaited_recovery: Option<AwaitedRecovery>,
-    /// Whether the data directory is only a default, and data of a Go etcd lies near it.
-    pub hides_go_data: bool,
+    /// Whether the data directory is only a default, and a member's data lies near it.
+    pub hides_data: bool,
     /// Whether the store last ran in another directory: it was copied or moved since.
     pub is_relocated: bool,
     /// Whether the other members' calls to this member arrive at this process.
@@ -121,7 +121,7 @@ impl Facts {
             contents,
             member_file: Ok(None),
             awaited_recovery: None,
-            hides_go_data: false,
+            hides_data: false,
             is_relocated: false,
             is_called: None,
             differing_kept: 0,

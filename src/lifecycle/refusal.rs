@@ -26,10 +26,10 @@ pub enum Refusal {
     #[error("the data directory was written by the Go etcd, and --convert-data-dir is false")]
     GoEtcd,
     #[error(
-        "the default data directory is empty, but a nearby directory holds data of a Go etcd: \
+        "the default data directory is empty, but a nearby directory holds a member's data: \
          specify the directory to use with --data-dir"
     )]
-    HidesGoData,
+    HidesData,
     #[error(
         "the WAL directory holds a log, and the data directory holds no store: check --data-dir and \
          --wal-dir"

@@ -88,6 +88,20 @@ pub enum ServerError {
         /// The data directory that this server would create.
         new: PathBuf,
     },
+    /// The default data directory is empty, and the data of a member lies near it.
+    #[error(
+        "{old} holds the data of a member, and starting in {new} would create an empty store \
+         instead: to keep the data, start the member with its previous unit, or with its previous \
+         name and URLs and --data-dir {old}, or ETCD_DATA_DIR={old}; to start with an empty \
+         store, specify the directory explicitly: --data-dir {new}, or ETCD_DATA_DIR={new}",
+        old = old.display(), new = new.display()
+    )]
+    Beside {
+        /// The data directory of that member.
+        old: PathBuf,
+        /// The data directory that this server would create.
+        new: PathBuf,
+    },
     /// The write-ahead log cannot be opened.
     #[error(transparent)]
     Wal(#[from] WalError),

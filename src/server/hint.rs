@@ -101,7 +101,7 @@ impl<'a> Hints<'a> {
             Refusal::MemberFile(_)
             | Refusal::Founding(_)
             | Refusal::GoEtcd
-            | Refusal::HidesGoData
+            | Refusal::HidesData
             | Refusal::LogWithoutStore
             | Refusal::CopyOrOriginal { .. } => None,
         }

@@ -61,7 +61,7 @@ pub(super) fn refuse_go_data(config: &Config) -> Result<(), ServerError> {
     // An unusable directory is reported once it is locked.
     let Ok(inquiry) = Inquiry::new(config, None) else { return Ok(()) };
     match decide(&inquiry.facts) {
-        Step::Refuse(refusal @ (Refusal::GoEtcd | Refusal::HidesGoData)) => {
+        Step::Refuse(refusal @ (Refusal::GoEtcd | Refusal::HidesData)) => {
             Err(refused(config, &inquiry, refusal))
         }
         _ if inquiry.facts.contents == Contents::GoEtcd => conversion::check_is_stopped(config),
@@ -428,9 +428,13 @@ fn refused(config: &Config, inquiry: &Inquiry<'_>, refusal: Refusal) -> ServerEr
             let checked = datadir::check_takes_a_store(root, config.member.wal_dir.as_deref());
             checked.err().map(ServerError::from)
         }
-        Refusal::HidesGoData => go_etcd_data::beside(root).map(|old| ServerError::InPlaceOf {
-            old,
-            new: std::path::absolute(root).unwrap_or_else(|_| root.clone()),
+        Refusal::HidesData => inquiry.hidden_data().map(|old| {
+            let new = std::path::absolute(root).unwrap_or_else(|_| root.clone());
+            if go_etcd_data::is_store(&old) {
+                ServerError::InPlaceOf { old, new }
+            } else {
+                ServerError::Beside { old, new }
+            }
         }),
         _ => None,
     };

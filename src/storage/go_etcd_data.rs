@@ -35,20 +35,25 @@ pub(super) fn refuse(root: &Path, wal: &Path) -> Result<(), StorageError> {
 
 /// Searches the parent, siblings and children of an unused data directory for a Go etcd's store.
 pub fn beside(root: &Path) -> Option<PathBuf> {
-    let root = std::path::absolute(root).ok()?;
-    if !matches!(inspect(&root, None), Ok(Contents::Empty(_))) {
+    if !matches!(inspect(root, None), Ok(Contents::Empty(_))) {
         return None;
     }
-    let around = root.parent()?.to_path_buf();
+    near(root).into_iter().find(|folder| is_store(folder))
+}
+
+/// The parent of a data directory, and everything in the two.
+pub fn near(root: &Path) -> Vec<PathBuf> {
+    let Ok(root) = std::path::absolute(root) else { return Vec::new() };
+    let Some(around) = root.parent().map(Path::to_path_buf) else { return Vec::new() };
     // Skip directories that cannot be listed; they belong to another user.
     let mut near = [&around, &root].map(|folder| list(folder).unwrap_or_default()).concat();
     near.sort();
-    std::iter::once(around).chain(near).find(|folder| is_store(folder))
+    std::iter::once(around).chain(near).collect()
 }
 
 /// Whether a directory is a data directory that the Go etcd has written to. Its log may be
 /// elsewhere.
-fn is_store(folder: &Path) -> bool {
+pub fn is_store(folder: &Path) -> bool {
     folder.join(MEMBER).join("snap/db").is_file() || has_log(folder)
 }
 

@@ -14,6 +14,7 @@ use crate::machine::enrolment::{Enrolment, NewKeys, Root, other_root};
 use crate::machine::joined::{Joined, certificate_problem, kept};
 use crate::machine::local_member::CONFIG_FILE;
 use crate::machine::member::Member;
+use crate::machine::other_member::Setup;
 use crate::user_certificate::Login;
 use etcd_base::args::{Flag, Spec, flags};
 use etcd_base::files::Resolved;
@@ -103,9 +104,34 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
                     .to_owned(),
             ))
         }
-        Role::Member => Member::plan(Some(token), args, context)?.join(args.on(&IF_NEEDED)),
+        Role::Member => {
+            refuse_other_member(Some(&token), args, context)?;
+            Member::plan(Some(token), args, context)?.join(args.on(&IF_NEEDED))
+        }
         Role::Client => join_as_client(&token, args, context),
     }
+}
+
+/// Refuses to make this machine a member beside one that it has already.
+pub(super) fn refuse_other_member(
+    token: Option<&Token>,
+    args: &Args,
+    context: &Context,
+) -> Result<(), CommandError> {
+    let settings = [
+        ("name", token.map(|token| token.name.as_str())),
+        ("data-dir", args.get(&DATA_DIR)),
+        ("listen-client-urls", args.get(&CLIENT_URL)),
+        ("listen-peer-urls", args.get(&PEER_URL)),
+    ];
+    let flags = settings.iter().filter_map(|(name, value)| Some(format!("--{name}={}", (*value)?)));
+    let setup = Setup {
+        layout: &context::layout(args)?,
+        file: args.get(&CONFIG_FILE).or(args.get(&CONFIG_OUT)),
+        flags: flags.collect(),
+        alternative: "",
+    };
+    setup.refuse_other_member(context)
 }
 
 /// Succeeds if the directory has a member or a client that needs no token.
@@ -119,6 +145,7 @@ fn without_token(args: &Args, context: &Context) -> Result<Report, CommandError>
     if args.on(&NOW) || (is_member && !is_application) {
         args.warn_of(applications::FLAGS, "on a member");
         let file = args.get(&CONFIG_FILE).or(args.get(&CONFIG_OUT));
+        refuse_other_member(None, args, context)?;
         let machine = Machine::find(context::layout(args)?, file, context)?;
         return Member::plan_on(machine, None, args, context)?.join(true);
     }

@@ -11,6 +11,7 @@ pub(crate) mod local_member;
 pub(crate) mod master_key;
 pub(crate) mod member;
 pub mod new_cluster;
+pub(crate) mod other_member;
 pub(crate) mod policy;
 pub(crate) mod prepare;
 #[cfg(feature = "tools")]
@@ -191,16 +192,21 @@ impl Machine {
     ) -> Result<(), CommandError> {
         let config = self.config()?;
         let has_store = self.is_set_up() && stored_identity(&config).is_some();
-        let is_set = !config.member.data_dir_follows || config.member.default_data_dir.is_some();
-        let dir = if has_store || is_set {
+        let dir = if has_store || names_data_dir(&config) {
             config.member.data_dir
-        } else if context::is_default_dir(&self.layout) {
-            Path::new("/var/lib/etcd").join(name)
         } else {
-            self.layout.dir().with_file_name(format!("{name}.etcd"))
+            self.usual_data_dir(name)
         };
         settings.set(DATA_DIR, dir.display().to_string());
         Ok(())
+    }
+
+    fn usual_data_dir(&self, name: &str) -> PathBuf {
+        if context::is_default_dir(&self.layout) {
+            Path::new("/var/lib/etcd").join(name)
+        } else {
+            self.layout.dir().with_file_name(format!("{name}.etcd"))
+        }
     }
 
     /// Whether a flag, a variable or the configuration file sets `name`.
@@ -346,6 +352,10 @@ impl Machine {
         }
         Ok(())
     }
+}
+
+fn names_data_dir(config: &Config) -> bool {
+    !config.member.data_dir_follows || config.member.default_data_dir.is_some()
 }
 
 fn cannot_write(path: &Path, error: &std::io::Error) -> CommandError {

@@ -1,6 +1,6 @@
 //! `etcd rejoin`: repairs this machine's member.
 
-use super::join::{FLAGS, token};
+use super::join::{FLAGS, refuse_other_member, token};
 use crate::cert::command::{Args, KEY_TYPE, command, perform_as};
 use crate::cert::context::{self, Context};
 use crate::cert::report::{CommandError, Report};
@@ -60,6 +60,9 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         }
         None if args.get(&CONFIG_FILE).is_none() => drop(context::readable_layout(args)?),
         _ => {}
+    }
+    if token.is_some() {
+        refuse_other_member(token.as_ref(), args, context)?;
     }
     Member::plan(token, args, context)?.rejoin()
 }

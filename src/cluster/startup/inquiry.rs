@@ -1,5 +1,6 @@
 //! Finds out the facts from which `lifecycle::decide` chooses the steps of a start.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use super::discovery::{self, Discovered};
@@ -10,7 +11,7 @@ use super::repair_messages::STANDING_PATH;
 use super::{awaited_recovery, join, lost_data, member_file};
 use etcd_base::types::ids::MemberId;
 use etcd_base::types::url::Url;
-use etcd_config::{ClusterState, Config, Discovery, ProxyMode};
+use etcd_config::{ClusterState, Config, Discovery, MemberData, ProxyMode};
 use etcd_consensus::Member;
 use etcd_lifecycle::{
     Contents, Facts, Flags, Initial, ListedCluster, ListedMember, Moved, OpenStore, PodFacts,
@@ -92,10 +93,27 @@ impl<'a> Inquiry<'a> {
         self.facts.former_peers = lost_data::former_peers(&member.data_dir);
         self.facts.is_relocated =
             self.facts.contents.store().is_some() && location_mark::is_relocated(&member.data_dir);
-        self.facts.hides_go_data =
-            member.data_dir_follows && go_etcd_data::beside(&member.data_dir).is_some();
         self.read_member_file();
+        self.facts.hides_data = self.hidden_data().is_some();
         Ok(())
+    }
+
+    /// The directory whose data a new store in the default data directory would hide.
+    pub fn hidden_data(&self) -> Option<PathBuf> {
+        let member = &self.config.member;
+        let is_empty = matches!(self.facts.contents, Contents::Empty(_));
+        if !is_empty || !member.data_dir_follows || member.discovery_only {
+            return None;
+        }
+        go_etcd_data::beside(&member.data_dir).or_else(|| {
+            // A machine that has recorded its member knows which data it lacks.
+            if !matches!(self.facts.member_file, Ok(None)) {
+                return None;
+            }
+            // Members without a member file may share a working directory.
+            let counts = |data: &MemberData| data.is_from_go_etcd || member.member_file.is_some();
+            MemberData::near(&member.data_dir).find(counts).map(|data| data.dir)
+        })
     }
 
     fn read_member_file(&mut self) {

@@ -81,12 +81,14 @@ def open_access(cluster: Cluster) -> None:
     cluster.wait_until_gone(db1, "no-authentication")
 
 
-@scenario("make-certificates", where=lambda setup: not setup.has_tls, is_final=True)
+@scenario(where=lambda setup: not setup.has_tls, is_final=True)
 def plaintext(cluster: Cluster) -> None:
-    """the ports have no TLS; the operator changes the URLs, with certificates of the advised CA"""
+    """the ports have no TLS; the operator changes the URLs, with certificates as in the runbook"""
     db1 = cluster.hosts[0]
     setup = cluster.setup
-    cluster.follow(db1, cluster.advised(db1, "plaintext", "make-certificates"))
+    cluster.wait_for_summary(db1, "Other machines can connect to etcd without TLS")
+    db1.run("! etcd init")
+    cluster.follow(db1, "etcd cert init")
     cluster.restart(db1)
     folder = "/etc/ssl/etcd"
     files = {}

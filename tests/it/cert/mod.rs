@@ -24,6 +24,7 @@ mod names;
 mod near_quota;
 mod offline;
 mod openssl_and_java;
+mod other_member;
 mod output;
 mod planted;
 mod policy;

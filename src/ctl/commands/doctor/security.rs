@@ -278,11 +278,10 @@ fn plaintext(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
             {
                 finding.advice("Listen only on localhost, or change those URLs to https://.")
             }
-            None => finding.advise(
-                "Listen only on localhost, or change the URLs to https://. To \
-                    create certificates:",
-                &Advice::MakeCertificates,
-                &here,
+            None => finding.advice(
+                "Listen only on localhost, or give each member certificates in its present \
+                 settings and change the URLs to https://, as described in the manual's runbook \
+                 on weak security.",
             ),
         });
     }

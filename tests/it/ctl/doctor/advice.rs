@@ -20,7 +20,7 @@ macro_rules! variants {
 fn every_kind_of_advice_has_a_scenario() {
     let variants = variants! {
         Start Restart Stop KeepOff ReadLog Set Unset Rejoin Recover RecoverBackup Leave
-        RejoinWithToken Join SaveStore OwnFiles ProtectKey SyncClock MakeCertificates
+        RejoinWithToken Join SaveStore OwnFiles ProtectKey SyncClock
         CreateToken StartIssuer RenewCertificates RenewApplications RotateCas MakeBackup
         EnableBackups EncryptBackups StartArchive ReadBackupLog ReadPkiLog ScheduleRenewal
         EncryptArchive;

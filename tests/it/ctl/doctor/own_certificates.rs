@@ -219,8 +219,9 @@ fn a_plaintext_port_gets_certificates() {
     let plain = Operator::new(&client.replace("https", "http"), &[]);
     let mut member = Process::start(&mut host.operator.shell(&server.replace("https", "http")));
     let open = plain.finds("plaintext", "advertises http://member.invalid:2379");
-    let init = advised(&open, "etcd init");
-    host.run(&format!("{init} --san={} --issuer={}", address::host(), host.issuer));
+    assert_lacks(&open, "etcd init");
+    assert_has(&open, "runbook on weak security");
+    host.run(&format!("etcd cert init --san={} --issuer={}", address::host(), host.issuer));
     member.kill();
     host.operator.set("ETCD_PKI_DIR", "pki");
     let _member = Process::start(&mut host.operator.shell(&server));

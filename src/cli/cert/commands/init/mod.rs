@@ -17,6 +17,7 @@ use crate::command::Command;
 use crate::guard::{ACCEPT_LOSS, DRY_RUN, YES};
 use crate::machine::Machine;
 use crate::machine::joined::Joined;
+use crate::machine::other_member::Setup;
 use crate::machine::settings::{self, DATA_DIR, INITIAL_CLUSTER, NEAR_QUOTA, Settings};
 use crate::machine::{new_cluster, systemctl};
 use etcd_base::args::{Flag, flags};
@@ -78,7 +79,9 @@ init --listen-client-urls https://0.0.0.0:2379 \\
   --advertise-client-urls https://10.0.0.5:2379 --san db1.example.org",
     flags: FLAGS,
     takes_server_flags: true,
-    run: Some(|_, parsed, env| perform_as("etcd init", run, parsed, env)),
+    run: Some(|command, parsed, env| {
+        perform_as("etcd init", if command.path == "init" { run_init } else { run }, parsed, env)
+    }),
     ..command(
         "cert init",
         "[flags]",
@@ -89,6 +92,28 @@ init --listen-client-urls https://0.0.0.0:2379 \\
 /// How long `--now` waits for the member.
 const START_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
+/// `etcd init` promises a member even where it writes no settings; `etcd cert init` only certificates.
+fn run_init(args: &Args, context: &Context) -> Result<Report, CommandError> {
+    if !args.on(&IF_NEEDED) && !configures(args) && !context::layout(args)?.root().exists() {
+        refuse_other_member(args, context)?;
+    }
+    run(args, context)
+}
+
+/// Whether the member's configuration is written, besides the certificates.
+fn configures(args: &Args) -> bool {
+    file_to_write(args).is_some() || args.get(&ADDRESS).is_some() || args.on(&NOW)
+}
+
+fn refuse_other_member(args: &Args, context: &Context) -> Result<(), CommandError> {
+    let file = file_to_write(args);
+    let layout = context::layout(args)?;
+    let only = CertTask::InitCertificates.command(layout.dir());
+    let alternative = &format!("To create only a CA and certificates, run `{only}`. ");
+    Setup { layout: &layout, file, flags: server_flags(args, file), alternative }
+        .refuse_other_member(context)
+}
+
 pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     if args.on(&IF_NEEDED) {
         if args.on(&DRY_RUN) {
@@ -98,6 +123,9 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         let unused = [*ADDRESS, *CA_TTL, *CONFIG_OUT, *KEY_TYPE, *NOW, *SET, *TTL];
         args.warn_of(&unused, "with --if-needed");
         return first_start::run(args, context);
+    }
+    if configures(args) {
+        refuse_other_member(args, context)?;
     }
     let set = Set::of(args)?;
     let layout = context::layout(args)?;
@@ -243,8 +271,8 @@ impl Configured {
     /// `None` if only certificates are wanted.
     fn of(layout: &Layout, args: &Args, context: &Context) -> Result<Option<Self>, CommandError> {
         let given = file_to_write(args);
-        let address = context::address(args)?;
-        if given.is_none() && address.is_none() && !args.on(&NOW) {
+        context::address(args)?;
+        if !configures(args) {
             return Ok(None);
         }
         let machine = if args.on(&FORCE) && args.on(&DRY_RUN) {
