@@ -134,9 +134,10 @@ fn check(path: &str, current: &Launch) -> Exit {
     }
     errors.extend(current.risky_overrides(path));
     match service {
-        Ok(Some(Installation { launch, .. })) if launch.reads(path) => {
-            errors.extend(launch.risky_overrides(path));
-            warnings.extend(launch.warnings);
+        Ok(Some(service)) if service.launch.reads(path) => {
+            errors.extend(service.launch.risky_overrides(path));
+            errors.extend(service.private_tmp_errors());
+            warnings.extend(service.launch.warnings);
         }
         Err(reason) => warnings
             .push(format!("the environment variables of etcd.service are not checked: {reason}")),

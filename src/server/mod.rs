@@ -34,7 +34,7 @@ use std::time::Duration;
 
 use etcd_base::memory::{self, Role};
 use etcd_base::open_file_limit;
-use etcd_base::systemd::Notifier;
+use etcd_base::systemd::{Lasting, Notifier};
 use etcd_base::tasks::{Signal, Signals, StallTimer, Supervisor};
 use etcd_base::telemetry::logging::{self, LogHandle};
 use etcd_base::telemetry::panic::{self, OnPanic};
@@ -131,8 +131,13 @@ async fn serve(
         return proxy_mode::run(config, None, inherited, &mut signals, &log, &notifier).await;
     }
     let spare = inherited.try_clone().map_err(ServerError::Runtime)?;
+    let starting = async {
+        let lasting = config.lasting_files("".as_ref());
+        lasting.iter().try_for_each(Lasting::check).map_err(ServerError::Failed)?;
+        start::start(config, &supervisor, &notifier, inherited).await
+    };
     let started = tokio::select! {
-        started = start::start(config, &supervisor, &notifier, inherited) => started,
+        started = starting => started,
         signal = stop_signal(&mut signals, &log) => {
             notifier.stopping("stopping before the server was ready");
             stop::before_serving(&supervisor, config).await;

@@ -69,6 +69,7 @@ fn apply(changes: &[Change<'_>], args: &Args, context: &Context) -> Result<Repor
     let edits = installation.edits(changes)?;
     if changes.iter().all(|(_, value)| value.is_some()) {
         with_flags(&installation, changes)?;
+        check_private_tmp(&installation, changes)?;
     }
     let mut report = Report::default();
     if args.on(&DRY_RUN) {
@@ -160,12 +161,26 @@ fn find(args: &Args, context: &Context) -> Result<Installation, CommandError> {
     Ok(service.unwrap_or_else(|| Installation::by_hand(Launch::new(&[flag.into()], []))))
 }
 
-/// The configuration in which the new values override everything else.
-fn with_flags(installation: &Installation, changes: &[Change<'_>]) -> Result<Loaded, CommandError> {
+/// The installation in which the new values override everything else.
+fn changed(installation: &Installation, changes: &[Change<'_>]) -> Installation {
     let mut installation = installation.clone();
     let flags = changes.iter().filter_map(|&(name, value)| Some(format!("--{name}={}", value?)));
     installation.launch.args.extend(flags.map(OsString::from));
-    installation.load().map_err(|exit| CommandError::of_settings("nothing was changed", &exit))
+    installation
+}
+
+fn with_flags(installation: &Installation, changes: &[Change<'_>]) -> Result<Loaded, CommandError> {
+    let loaded = changed(installation, changes).load();
+    loaded.map_err(|exit| CommandError::of_settings("nothing was changed", &exit))
+}
+
+/// Only new errors count, so that several can be fixed one after the other.
+fn check_private_tmp(on: &Installation, changes: &[Change<'_>]) -> Result<(), CommandError> {
+    let known = on.private_tmp_errors();
+    match changed(on, changes).private_tmp_errors().iter().find(|it| !known.contains(it)) {
+        Some(error) => Err(CommandError::Failed(format!("nothing was changed, because {error}"))),
+        None => Ok(()),
+    }
 }
 
 /// Fails unless the member, as its files describe it `after` the edit, has the changes.

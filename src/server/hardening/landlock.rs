@@ -12,7 +12,7 @@ use landlock::{
     RulesetCreatedAttr, RulesetStatus,
 };
 
-use etcd_config::{Config, Tls};
+use etcd_config::{Config, Tls, links_in};
 
 /// Applies the Landlock rules and describes them for the log. Fails on a kernel without ABI 2,
 /// since ABI 1 forbids the renames between directories that the WAL and fjall need.
@@ -95,9 +95,7 @@ fn writable(config: &Config) -> Vec<PathBuf> {
 /// The targets of symbolic links that move parts of the data directory to another disk. Only the
 /// essential parts count, since any other link could have been planted to escape the sandbox.
 fn linked_data_directories(data_dir: &Path) -> Vec<PathBuf> {
-    let parts = ["member", "member/wal", "member/state"].map(|part| data_dir.join(part));
-    let links = parts.into_iter().filter(|path| path.is_symlink());
-    links.filter_map(|link| fs::canonicalize(link).ok()).collect()
+    links_in(data_dir).filter_map(|link| fs::canonicalize(link).ok()).collect()
 }
 
 fn socket_directories(config: &Config) -> Vec<PathBuf> {

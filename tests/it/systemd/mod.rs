@@ -4,5 +4,6 @@ mod cis;
 mod first_start;
 mod journal;
 mod notify;
+mod private_tmp;
 mod status;
 mod unit_file;

@@ -1,6 +1,7 @@
 //! `etcd cert serve`: runs the issuer on the machine that has the CA keys.
 
 use std::net::IpAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use crate::cert::command::{Args, ENDPOINTS, command, perform};
@@ -9,7 +10,7 @@ use crate::cert::report::{CommandError, Report};
 use crate::command::Command;
 use etcd_audit::AuditLog;
 use etcd_base::args::{Flag, flags};
-use etcd_base::systemd::Notifier;
+use etcd_base::systemd::{Lasting, Notifier};
 use etcd_base::tasks::{Signal, Signals, Supervisor};
 use etcd_base::telemetry::logging;
 use etcd_base::telemetry::metrics::Registry;
@@ -66,6 +67,7 @@ pub(crate) fn run(args: &Args, _context: &Context) -> Result<Report, CommandErro
     let options = options(args, layout.clone())?;
     let audit = audit_settings(args).map_err(CommandError::Usage)?;
     let failed = |text: String| CommandError::Failed(text);
+    audit.file().map_or(Ok(()), check_lasts).map_err(failed)?;
     // With this umask, files that the issuer service creates are readable only by their owner.
     let _inherited = rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
     let log = logging::init(&logging::Options::default());
@@ -120,6 +122,17 @@ fn audit_settings(args: &Args) -> Result<Audit, String> {
     Ok(Audit { output, mode: mode.unwrap_or_default(), ..Audit::default() })
 }
 
+fn check_lasts(audit_log: &Path) -> Result<(), String> {
+    let log = Lasting {
+        what: "the audit log",
+        path: audit_log.to_owned(),
+        is_file: true,
+        setting: "--audit-log-output".to_owned(),
+        place: "/var/log/etcd-issuer",
+    };
+    log.check()
+}
+
 fn is_everywhere(host: &str) -> bool {
     host.is_empty() || host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified())
 }
@@ -147,6 +160,7 @@ async fn serve(options: IssuerOptions, audit: &Audit, layout: &Layout) -> Result
         notifier.ready("retired");
         return Ok(());
     }
+    notifier.keep_pinging(&supervisor);
     let audit = AuditLog::start(audit, "issuer", &Registry::new(), &supervisor);
     let audit = audit.map_err(|error| failed(error.to_string()))?;
     let mut is_standing_by = false;

@@ -21,6 +21,7 @@ use crate::session::settings::SERVICE;
 use crate::session::{Environment, Session, block_on};
 use etcd_archive::agent::{Agent, Event, Monitor, Settings};
 use etcd_base::args::{Flag, Parsed, Values, flags};
+use etcd_base::systemd::Lasting;
 use etcd_base::tasks::{Signals, Stage, Stop, Supervisor};
 use etcd_base::telemetry::metrics::{self, Registry};
 use etcd_base::types::byte_size::byte_size as size;
@@ -75,6 +76,7 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         ));
     }
     let session = Session::prepare(&mut parsed.values, environment).await?;
+    check_lasts(&parsed.values)?;
     let store = store(&parsed.values)?;
     let settings = settings(&parsed.values, &session)?;
     let mut signals = Signals::listen_to_stops().map_err(|error| {
@@ -102,6 +104,21 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         ended = agent.run(&stop) => ended.map_err(failed),
         () = stopping => Err(Failure::new(ExitKind::Interrupted, "interrupted: the last changes may be missing from the archive")),
     }
+}
+
+/// Fails if systemd would delete the archive when it stops the agent.
+fn check_lasts(values: &Values) -> Result<(), Failure> {
+    let Some(dir) = values.non_empty(&ARCHIVE).filter(|it| !it.contains("://")) else {
+        return Ok(());
+    };
+    let archive = Lasting {
+        what: "the archive",
+        path: dir.into(),
+        is_file: false,
+        setting: "ETCDCTL_ARCHIVE or --archive".to_owned(),
+        place: "/var/lib/etcd-archive",
+    };
+    archive.check().map_err(Failure::bad_args)
 }
 
 fn settings(values: &Values, session: &Session) -> Result<Settings, Failure> {

@@ -10,7 +10,7 @@ use rustix::fs::statvfs;
 use tokio::time::timeout;
 use tonic::{Code, Response, Status};
 
-use super::backup_service::{apply_variables, note_directory, note_policy};
+use super::backup_service::{apply_variables, check_lasts, note_directory, note_policy};
 use super::retention::{Disk, plan};
 use super::save::{remove_abandoned, save_until_signal};
 use crate::commands::command;
@@ -78,10 +78,11 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         _ => return Err(Failure::bad_args("snapshot backup needs either a directory or --forget")),
     };
     let elsewhere = if values.get(&SERVICE) { apply_variables(values, environment)? } else { None };
+    let dir = elsewhere.map_or(named, Path::new);
     if values.get(&SERVICE) {
         note_policy(environment);
+        check_lasts(dir)?;
     }
-    let dir = elsewhere.map_or(named, Path::new);
     let dir = std::path::absolute(dir).map_err(|it| unusable(dir, &it))?;
     let keep = usize::try_from(values.get(&KEEP)).unwrap_or(usize::MAX);
     let percent = values.get(&MAX_DISK_PERCENT);

@@ -9,6 +9,7 @@ use super::backup::{KEEP, MAX_DISK_PERCENT, PLAINTEXT, SETTINGS};
 use crate::session::Environment;
 use etcd_base::args::Values;
 use etcd_base::files::parent;
+use etcd_base::systemd::Lasting;
 use etcd_cli::command::failure::Failure;
 use etcd_cli::utl::encryption::ENCRYPT_TO;
 use etcd_config::{Policy, Service};
@@ -40,6 +41,18 @@ pub(super) fn apply_variables<'a>(
         }
         dir => Ok(dir.map(String::as_str)),
     }
+}
+
+/// Fails if systemd would delete the backups in `dir` as soon as the service ends.
+pub(super) fn check_lasts(dir: &Path) -> Result<(), Failure> {
+    let backups = Lasting {
+        what: "the backup directory",
+        path: dir.to_owned(),
+        is_file: false,
+        setting: format!("BACKUP_DIR in {SETTINGS}"),
+        place: "/var/lib/etcd",
+    };
+    backups.check().map_err(|why| Failure::bad_args(format!("nothing was saved, because {why}")))
 }
 
 /// The member reports the settings of the backups, and runs as the same user as this unit. So if

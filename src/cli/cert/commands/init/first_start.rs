@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use super::{Args, CommandError, Config, Context, Report, config, context};
 use crate::cert::command::PKI_DIR;
 use crate::machine::new_cluster;
+use etcd_base::systemd::Lasting;
 use etcd_config::{ClusterState, Tls};
 use etcd_installation::{Advice, CertTask};
 use etcd_pki::certs::{Layout, Lifetimes, Pki};
@@ -38,6 +39,10 @@ pub(crate) fn prepare(
     if missing.is_empty() || joined {
         return Ok(());
     }
+    // A CA in the unit's private /tmp would be a new one at every start.
+    let lasting = config.lasting_files(Path::new(""));
+    let of_dir = lasting.iter().find(|it| it.path == *dir);
+    of_dir.map_or(Ok(()), Lasting::check).map_err(CommandError::Failed)?;
     let dir_name = layout.dir().display().to_string();
     // If each member created its own CA, the members could never trust each other.
     let cluster = &config.cluster;
