@@ -9,11 +9,15 @@ fi
 
 clocked() { find "$1" -exec touch --no-dereference --date="@$SOURCE_DATE_EPOCH" {} +; }
 
-# Prints a script with the text of other-etcd.sh in place of the line that sources it.
+# Prints a script with the text of each file of packaging/lib in place of the line that sources it.
 with_guard() { # SCRIPT [SED-SCRIPT-FOR-THAT-TEXT]
-  local line='^\. packaging/lib/other-etcd\.sh$'
-  sed -e '/^# shellcheck /d' -e "${2:-}" "$packaging/lib/other-etcd.sh" |
-    sed -e "\|$line|{r /dev/stdin" -e 'd}' "$1"
+  local line
+  while IFS= read -r line; do
+    case $line in
+    '. packaging/lib/'*) sed -e '/^# shellcheck /d' -e "${2:-}" "$packaging/lib/${line##*/}" || return ;;
+    *) printf '%s\n' "$line" ;;
+    esac
+  done <"$1"
 }
 
 make_tar() {

@@ -50,6 +50,7 @@ find usr/share/doc -type f -printf '%%%%doc /%%p\n' >>%{_topdir}/completions
 %{_unitdir}/etcd-backup-first.timer
 %{_unitdir}/etcd-discovery.service
 /usr/lib/systemd/system-generators/etcd-generator
+/usr/lib/systemd/system-preset/90-etcd.preset
 %dir /usr/lib/etcd
 /usr/lib/etcd/prepare-timers
 /usr/lib/etcd/replace-go-etcd
@@ -73,6 +74,8 @@ find usr/share/doc -type f -printf '%%%%doc /%%p\n' >>%{_topdir}/completions
 # CentOS 7's Go etcd has this package's name, so any yum update comes here, and this program cannot join its cluster.
 # When this scriptlet fails, rpm leaves the old package as it is.
 . packaging/lib/other-etcd.sh
+. packaging/lib/private-tmp.sh
+refuse_data_in_private_tmp
 
 # No file of this package is installed yet, but the process that installs it has the package open.
 unpack_program() {
@@ -192,8 +195,8 @@ if [ -n "$old" ]; then
   /usr/lib/etcd/replace-go-etcd "$old" checked
   exit
 fi
-# The system's presets decide whether the service is enabled; CentOS's leave it disabled. They would also disable a
-# service that the administrator had before.
+# The package's preset leaves the service disabled, unless one of the administrator's enables it. It would also disable
+# a service that the administrator had before.
 if [ $1 -eq 1 ]; then
   [ -n "$own_unit" ] || systemctl preset etcd.service >/dev/null 2>&1 || :
   /usr/lib/etcd/prepare-timers new

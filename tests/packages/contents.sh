@@ -17,6 +17,7 @@ check_contents() {
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-discovery.service" \
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-renew.timer" "-rw-r--r-- root /usr/lib/sysusers.d/etcd.conf" \
     "-rwxr-xr-x root /usr/lib/systemd/system-generators/etcd-generator" \
+    "-rw-r--r-- root /usr/lib/systemd/system-preset/90-etcd.preset" \
     "-rwxr-xr-x root /usr/lib/etcd/replace-go-etcd" "-rwxr-xr-x root /usr/lib/etcd/prepare-timers" \
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-backup-first.timer" \
     "-rw-r--r-- root /etc/etcd/etcd.conf" "-rw-r--r-- root /usr/lib/firewalld/services/etcd.xml" \
@@ -43,7 +44,7 @@ check_contents() {
     contains "$list" "-rwxr-xr-x root/root $name" || fail "the deb lacks $name"
   done
   for name in /usr/lib/systemd/system/etcd{,-archive,-discovery,-issuer,-pki}.service /usr/lib/systemd/system/etcd-{applications,renew,backup}.{service,timer} /etc/etcd/etcd.conf \
-    /usr/lib/firewalld/services/etcd.xml \
+    /usr/lib/firewalld/services/etcd.xml /usr/lib/systemd/system-preset/90-etcd.preset \
     /usr/lib/sysusers.d/etcd.conf /usr/share/doc/etcd/{copyright,THIRD-PARTY.gz,alerts.yml,dashboard.json,etcd.cdx.json,docs/runbooks/error-messages.md} \
     /usr/share/man/man{8/etcd.8,1/etcd.1,1/etcd-cert.1,1/etcdctl.1,1/etcdutl.1}.gz /usr/share/zsh/vendor-completions/_etcd{,ctl} \
     /usr/share/bash-completion/completions/etcd{,ctl} /usr/share/fish/vendor_completions.d/etcd{,ctl}.fish; do
@@ -111,7 +112,7 @@ check_tar() {
   local folder=$programs name
   check "the tar has its name" test "$(basename "$first"/etcd-v*.tar.gz)" = "etcd-v$version-linux-amd64.tar.gz"
   for name in etcd{,ctl,utl} etcd.conf etcd.conf.yml etcd.cdx.json LICENSE THIRD-PARTY README.md \
-    systemd/etcd{.service,-generator} completions/etcd{,ctl}.{bash,zsh,fish} man/etcd{,-cert,ctl,utl}.1; do
+    systemd/{etcd.service,etcd-generator,90-etcd.preset} completions/etcd{,ctl}.{bash,zsh,fish} man/etcd{,-cert,ctl,utl}.1; do
     [[ -s $folder/$name ]] || fail "the tar lacks $name"
   done
   check "the tar's program runs" "$folder/etcd" --version

@@ -399,7 +399,10 @@ leaves() {
 . /guest/guest_update.sh
 
 case $1 in
-rpm) made_anew; unresolved; starts; archives; survives; backups_follow_their_settings ;;
+rpm)
+  made_anew; unresolved; starts; archives; survives; backups_follow_their_settings
+  upgrade_spares_private_tmp sh /guest/PREIN 2
+  ;;
 rpm-again) back; issuer_runs; serves_without_newer_sandbox; gives_the_member_no_key_for_a_link; tutorial; waits; upgrades_alone; scriptlets ;;
 deb)
   apt_install /srv/etcd
@@ -409,8 +412,12 @@ deb)
   starts
   survives
   upgrades
+  upgrade_spares_private_tmp apt-get -qq install --reinstall etcd
+  keeps_data_out_of_private_tmp
+  serves_metrics_in_plaintext
+  outlives_the_watchdog_as_a_proxy
   ;;
-deb-again) back; issuer_runs; yields_to_the_administrator; outlives_its_helpers; leaves ;;
+deb-again) back; first_boot_enabled_nothing; issuer_runs; yields_to_the_administrator; outlives_its_helpers; leaves ;;
 update-rpm) updates_by_yum ;;
 update-deb) updates_by_apt ;;
 manual) plays_the_manual ;;

@@ -150,3 +150,100 @@ outlives_its_helpers() {
   is MainPID "$member"
   ok "the issuer comes back by itself and as often as it is asked to, and the member goes on meanwhile"
 }
+
+with_drop_in() { # LINE...
+  mkdir -p /etc/systemd/system/etcd.service.d
+  printf '%s\n' '[Service]' "$@" >/etc/systemd/system/etcd.service.d/test.conf
+  reload_and_restart
+}
+without_drop_in() {
+  rm -r /etc/systemd/system/etcd.service.d
+  reload_and_restart
+}
+
+# This is the first boot of an image whose builder has enabled etcd.service.
+first_boot_enabled_nothing() {
+  diff <(find /etc/systemd/system -type l -name 'etcd*' -printf '%f\n' | LC_ALL=C sort) - <<<$'etcd-foreign.service\netcd.service'
+  refused systemctl is-active etcd-discovery
+  ok "an image's first boot enables a foreign unit and none of ours, and keeps the one that was enabled"
+}
+
+keeps_data_out_of_private_tmp() {
+  local data=Environment=ETCD_DATA_DIR=/var/tmp/data
+  systemctl stop etcd
+  mv /var/lib/etcd/default.etcd /var/tmp/data
+  refused with_drop_in "$data"
+  journal 'the data directory /var/tmp/data is in a private temporary directory of etcd.service.* BindPaths=/var/tmp/data '
+  with_drop_in "$data" BindPaths=/var/tmp/data
+  holds foo bar
+  # The cure for CentOS 7, where the generator adds no ProtectSystem=strict.
+  with_drop_in "$data" PrivateTmp=false ProtectSystem=full
+  holds foo bar
+  systemctl stop etcd
+  mv /var/tmp/data /var/lib/etcd/default.etcd
+  without_drop_in
+  holds foo bar
+  echo BACKUP_DIR=/tmp/backups >/etc/etcd/backup.conf
+  refused systemctl start etcd-backup
+  journalctl --sync
+  journalctl --unit=etcd-backup --output=cat | grep 'private temporary directory of etcd-backup.service' >/dev/null
+  rm /etc/etcd/backup.conf
+  ok "a store or a backup in the unit's private /tmp is refused, and the cures work"
+}
+
+# As if an earlier release ran on a store there.
+upgrade_spares_private_tmp() { # COMMAND-THAT-INSTALLS...
+  local pid
+  pid=$(shows MainPID)
+  as_the_member mkdir -p /var/tmp/data/member
+  if "$@" >/root/refusal 2>&1; then echo "this was not to succeed: $*"; return 1; fi
+  is MainPID "$pid"
+  # apt passes the text through a terminal.
+  grep '^  mv -T ' /root/refusal | tr -d '\r' | sh -e
+  is ActiveState inactive
+  test -d /var/tmp/etcd.kept/tmp/data/member
+  rm -r /root/refusal /var/tmp/etcd.kept
+  reload_and_restart
+  ok "an upgrade whose restart would delete a store is refused, and its advice keeps the store"
+}
+
+http_status() { # PORT PATH
+  local status
+  exec 3<>"/dev/tcp/127.0.0.1/$1"
+  printf 'GET %s HTTP/1.0\r\nHost: localhost\r\n\r\n' "$2" >&3
+  read -r _ status _ <&3
+  exec 3<&-
+  echo "$status"
+}
+
+serves_metrics_in_plaintext() {
+  with_drop_in Environment=ETCD_LISTEN_METRICS_URLS=http://127.0.0.1:2381
+  [ "$(http_status 2381 /metrics)" = 200 ]
+  holds foo bar
+  refused env -u ETCDCTL_CERT -u ETCDCTL_KEY etcdctl get foo
+  without_drop_in
+  ok "a plaintext metrics port on loopback starts, and clients still need their certificates"
+}
+
+# A cluster without TLS, as in etcd's tutorial.
+outlives_the_watchdog_as_a_proxy() {
+  local pid peer=http://127.0.0.1:22380
+  systemd-run --quiet --collect --unit=behind --service-type=notify etcd --name behind --data-dir /root/behind \
+    --{listen,advertise}-client-urls=http://127.0.0.1:22379 --{listen,initial-advertise}-peer-urls=$peer
+  cp /etc/etcd/etcd.conf /root/etcd.conf
+  printf '%s\n' ETCD_{PROXY=on,DATA_DIR=/var/lib/etcd/proxy,INITIAL_CLUSTER=behind=$peer,REQUIRE_TLS=false,PKI_DIR=} \
+    ETCD_{LISTEN,ADVERTISE}_CLIENT_URLS=http://127.0.0.1:2379 >>/etc/etcd/etcd.conf
+  with_drop_in WatchdogSec=2
+  pid=$(shows MainPID)
+  is StatusText 'serving as a proxy'
+  plain put through proxy >/dev/null
+  # Nothing is to happen, for two of the watchdog's periods.
+  sleep 4
+  is MainPID "$pid"
+  is ActiveState active
+  mv /root/etcd.conf /etc/etcd/etcd.conf
+  without_drop_in
+  systemctl stop behind
+  rm -r /root/behind /var/lib/etcd/proxy
+  ok "proxy mode serves under the unit, and the watchdog leaves it running"
+}

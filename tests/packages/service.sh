@@ -8,7 +8,7 @@ copy_guest_scripts() { # ROOT
   cp -r "$here"/{guest*.sh,play.sh,../support/waiting.sh,../manual/transcript.sh} "$blocks" "$1/guest/"
   # CentOS has them, since yum needs them.
   cp /usr/bin/rpm2cpio "$(command -v cpio)" "$1/usr/bin/"
-  for script in POSTIN PREUN POSTUN; do rpm -qp --qf "%{$script}" "$rpm" >"$1/guest/$script" 2>/dev/null; done
+  for script in PREIN POSTIN PREUN POSTUN; do rpm -qp --qf "%{$script}" "$rpm" >"$1/guest/$script" 2>/dev/null; done
 }
 
 boot() { # ROOT PART OPTION-OF-SYSTEMD-NSPAWN...
@@ -51,7 +51,17 @@ serve_from_rpm() {
   boot "$work/rpm-root" rpm
   boot "$work/rpm-root" rpm-again
 }
-serve_from_deb() { boot_new "" deb deb-again; }
+serve_from_deb() {
+  local root=$work/deb-root
+  cp -a "$base" "$root"
+  boot "$root" deb
+  # It becomes an image. Like Debian's own, it has no preset that disables everything.
+  rm -f "$root"/{etc,var/lib/dbus}/machine-id "$root/etc/systemd/system-preset/99-default-disable.preset"
+  printf '%s\n' '[Service]' ExecStart=/bin/true '[Install]' WantedBy=multi-user.target \
+    >"$root/etc/systemd/system/etcd-foreign.service"
+  boot "$root" deb-again
+  rm -rf --one-file-system "$root"
+}
 serve_the_manual() { boot_new "" manual; }
 serve_after_debian() { boot_new "$debian_etcd" go-deb go-deb-again; }
 serve_after_centos() {

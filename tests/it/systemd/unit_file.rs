@@ -26,6 +26,7 @@ const UNITS: [&str; 12] = [
     "etcd-backup-first.timer",
     "etcd-discovery.service",
 ];
+const PRESET: &str = "90-etcd.preset";
 /// The highest acceptable exposure score of `systemd-analyze security`.
 const EXPOSURE: f64 = 1.5;
 /// That of `etcd-pki.service`, which needs to be root and to own and read the files of others.
@@ -73,9 +74,20 @@ fn every_file_of_the_directory_is_checked_here() {
     let entries = std::fs::read_dir(unit_dir()).unwrap();
     let mut others: Vec<_> = entries.map(|entry| entry.unwrap().file_name()).collect();
     others.retain(|name| !UNITS.iter().any(|unit| name == unit));
-    assert_eq!(others, ["etcd-generator"]);
+    others.sort();
+    assert_eq!(others, [PRESET, "etcd-generator"]);
     let mode = unit_dir().join("etcd-generator").metadata().unwrap().permissions().mode();
     assert_ne!(mode & 0o100, 0, "the archive has the generator with the mode that it has here");
+}
+
+#[test]
+fn the_preset_disables_each_unit_that_can_be_enabled_and_no_other() {
+    let read = |name: &str| std::fs::read_to_string(unit_dir().join(name)).unwrap();
+    let installable = UNITS.into_iter().filter(|unit| read(unit).contains("\n[Install]\n"));
+    let expected: BTreeSet<_> = installable.map(|unit| format!("disable {unit}")).collect();
+    let preset = read(PRESET);
+    let rules = preset.lines().filter(|line| !line.starts_with('#'));
+    assert_eq!(rules.map(str::to_owned).collect::<BTreeSet<_>>(), expected);
 }
 
 /// Runs systemd-analyze; `None` if it is not installed.
