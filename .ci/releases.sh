@@ -18,6 +18,7 @@ declare -A commit_of=(
   [0.17.0]=af03bf52545c7833fb2db051ecab825afe2103a1
   [0.18.0]=7fab9176292f957e424f2cc5922c93897e4f5e9d
   [0.19.0]=81d19b3be1000134d6a278009282833e8a0bec4f
+  [0.20.0]=760fc36867fea22830e90448ab179677a58690d8
 )
 # shellcheck disable=SC2034 # for the scripts that source this one
 oldest_commit=e857114f54211aee5601ad715657d53d7ab86663
