@@ -106,6 +106,7 @@ impl Node {
             settings: parts.settings,
             shared: Arc::clone(&shared),
             network,
+            wal_latency: parts.wal.latency().clone(),
             bootstrap: parts.bootstrap,
             supervisor: parts.supervisor,
         };
@@ -124,6 +125,7 @@ impl Node {
             intake,
             history: history.clone(),
             state: parts.reader.clone(),
+            wal_latency: parts.wal.latency().clone(),
         };
         let owner = supervisor.clone();
         let peers = PeerService::new(core.clone(), shared.clone(), changes.clone(), host, owner);

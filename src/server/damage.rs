@@ -9,7 +9,7 @@ use etcd_base::tasks::{Stage, Supervisor};
 use etcd_base::telemetry::metrics::Registry;
 use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
 use etcd_base::types::url::Url;
-use etcd_cluster::maintenance::{Scrubber, disk};
+use etcd_cluster::maintenance::{DiskFault, Scrubber, transfer_to_better_disk};
 use etcd_cluster::startup;
 use etcd_config::Config;
 use etcd_consensus::Node;
@@ -108,7 +108,7 @@ impl DamageWatch {
         loop {
             self.damaged().await;
             if self.node.status().is_leader {
-                disk::transfer_to_sound_member(&self.node, election, "the store is damaged").await;
+                transfer_to_better_disk(&self.node, election, DiskFault::Damaged).await;
             }
             sleep(election / 4).await;
         }

@@ -45,7 +45,7 @@ impl Parts {
     async fn responsive(&self, interval: Duration) {
         // If Raft has stopped, the supervisor reports that and ends the process.
         let _ = self.node.ping().await;
-        while self.wal.at_work().max(self.reader.at_work()) >= interval {
+        while self.wal.latency().at_work().max(self.reader.at_work()) >= interval {
             tokio::time::sleep(pause(interval)).await;
         }
     }

@@ -3,11 +3,12 @@
 //! proposals.
 
 mod alarm;
+mod better_disk;
 mod compaction;
 mod corruption;
 mod crl_exchange;
 mod defragment;
-pub mod disk;
+mod disk;
 mod near_quota;
 pub mod publish;
 mod scrub;
@@ -19,6 +20,7 @@ pub use defragment::{DefragmentError, DefragmentParts, Defragmenter};
 mod tests;
 
 pub use alarm::{QuotaWatch, raise_no_space};
+pub use better_disk::{DiskFault, transfer_to_better_disk};
 pub use crl_exchange::{CrlExchange, CrlExchangeParts};
 pub use disk::{DiskParts, DiskWatch};
 pub use near_quota::{LagService, NearQuota, NearQuotaParts};

@@ -213,10 +213,10 @@ impl PeerClient {
     async fn voted(
         &self,
         request: &VoteRequest<TypeConfig>,
-        option: &RPCOption,
+        limit: Duration,
         call: impl Future<Output = Result<Response<VoteAnswer>, Status>>,
     ) -> Result<VoteResponse<TypeConfig>, Failed> {
-        let reply = self.within(RPCTypes::Vote, option.soft_ttl(), call).await?;
+        let reply = self.within(RPCTypes::Vote, limit, call).await?;
         let response =
             wire::to_vote_response(reply.get_ref()).map_err(|error| self.malformed(&error))?;
         if response.last_log_id > request.last_log_id {
@@ -377,11 +377,12 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     async fn vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Failed> {
         let mut client = self.client()?;
         let call = client.vote(wire::from_vote_request(&request));
-        self.voted(&request, &option, call).await
+        // The voter syncs its vote before it responds. A late vote counts until the next campaign.
+        self.voted(&request, self.network.shared.limits.timeout(), call).await
     }
 
     async fn pre_vote(
@@ -391,7 +392,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     ) -> Result<VoteResponse<TypeConfig>, Failed> {
         let mut client = self.client()?;
         let call = client.pre_vote(wire::from_vote_request(&request));
-        self.voted(&request, &option, call).await
+        self.voted(&request, option.soft_ttl(), call).await
     }
 
     async fn full_snapshot(

@@ -43,6 +43,7 @@ use etcd_proto::peer::{
 use etcd_state::{Reader, SnapshotInbox};
 use etcd_storage::damage::DamageRecord;
 use etcd_storage::disk_space::{FreeSpace, Space};
+use etcd_storage::wal::Latency;
 
 /// Maximum size of a peer message: the memory limit of a client connection, which bounds every
 /// request, plus the rest of a batch. It does not follow `--max-request-bytes`, because another
@@ -63,6 +64,7 @@ pub struct PeerService {
     state: Reader,
     space: Space,
     damage: DamageRecord,
+    wal_latency: Latency,
     supervisor: Supervisor,
     audit: Option<AuditLog>,
 }
@@ -74,6 +76,7 @@ pub(crate) struct Host {
     pub(crate) linear: LinearReader,
     pub(crate) history: HistoryGuard,
     pub(crate) state: Reader,
+    pub(crate) wal_latency: Latency,
     /// Where received snapshots are stored.
     pub(crate) intake: Option<SnapshotInbox>,
 }
@@ -86,7 +89,7 @@ impl PeerService {
         host: Host,
         supervisor: Supervisor,
     ) -> Self {
-        let Host { links, linear, history, state, intake } = host;
+        let Host { links, linear, history, state, wal_latency, intake } = host;
         let space = intake.as_ref().map_or_else(Space::unlimited, |it| it.engine.space.clone());
         let damage = intake.as_ref().map(|it| it.engine.damage.clone()).unwrap_or_default();
         let findings = history.findings().clone();
@@ -107,6 +110,7 @@ impl PeerService {
             state,
             space,
             damage,
+            wal_latency,
             supervisor,
             audit: None,
         }
@@ -367,11 +371,13 @@ impl Raft for PeerService {
     ) -> Result<Response<ProbeAnswer>, Status> {
         // A member probes all peers when it starts, so they can end their backoff at once.
         self.links.reset_backoff(self.admit(&request)?);
+        let slowest_write = self.wal_latency.slowest_sync().max(self.wal_latency.at_work());
         Ok(Response::new(ProbeAnswer {
             low_on_space: self.space.room() < FreeSpace::Ample,
             unconnected: self.links.unconnected(),
             damaged: self.damage.found().is_some(),
             stopping: self.shared.is_stopping.load(Ordering::Relaxed),
+            slowest_write_millis: Some(slowest_write.as_millis().try_into().unwrap_or(u32::MAX)),
         }))
     }
 

@@ -15,37 +15,49 @@ use crate::node::Core;
 use crate::peers::Network;
 use crate::settings::Settings;
 use etcd_base::tasks::{Stop, until_tick};
+use etcd_storage::wal::Latency;
 
 /// Campaigns whenever the election timeout passes, until `stop`.
 pub(crate) async fn run_election_timer(
     core: Core,
     network: Network,
+    wal_latency: Latency,
     settings: Settings,
     stop: Stop,
 ) {
     // The leadership task reports why openraft has stopped.
-    stop.until(campaign_on_silence(&core, &network, settings)).await;
+    stop.until(campaign_on_silence(&core, &network, &wal_latency, settings)).await;
 }
 
 /// The election timer's loop; returns only when openraft has stopped.
-async fn campaign_on_silence(core: &Core, network: &Network, settings: Settings) -> Option<()> {
+async fn campaign_on_silence(
+    core: &Core,
+    network: &Network,
+    wal_latency: &Latency,
+    settings: Settings,
+) -> Option<()> {
     let election = settings.election;
     let mut last_campaign = Instant::now();
+    let mut known_vote = None;
+    let mut vote_changed = last_campaign;
     let mut failed = 0;
     let mut jitter = random_fraction();
     loop {
         let state = core.with_raft_state(|state| {
             let silence = state.vote_last_modified().map(|heard| heard.elapsed());
-            (state.server_state.is_leader(), state.vote_ref().committed, silence)
+            (state.server_state.is_leader(), *state.vote_ref(), silence)
         });
-        let (leads, has_leader, silence) = state.await.ok()?;
+        let (leads, vote, silence) = state.await.ok()?;
+        if known_vote.replace(vote) != Some(vote) {
+            vote_changed = Instant::now();
+        }
         if leads {
             last_campaign = Instant::now();
             failed = 0;
         }
         let since_campaign = last_campaign.elapsed();
         let silence = silence.filter(|silence| *silence < since_campaign);
-        let timeout = if has_leader && silence.is_some() {
+        let timeout = if vote.committed && silence.is_some() {
             failed = 0;
             network.forget_longer_log();
             first_timeout(election, jitter)
@@ -56,6 +68,8 @@ async fn campaign_on_silence(core: &Core, network: &Network, settings: Settings)
             retry_timeout(election, failed, jitter)
         };
         let left = timeout.saturating_sub(silence.unwrap_or(since_campaign));
+        let syncing = time_for_syncs(wal_latency.newest_sync(), settings.heartbeat);
+        let left = left.max(syncing.saturating_sub(vote_changed.elapsed()));
         if left.is_zero() {
             network.forget_longer_log();
             // openraft ignores the election trigger on a learner.
@@ -83,6 +97,13 @@ fn first_timeout(election: Duration, jitter: f64) -> Duration {
 fn retry_timeout(election: Duration, failed: u32, jitter: f64) -> Duration {
     let spread = (0.15 * f64::from(1 << failed.min(3))).min(1.0);
     election.mul_f64(0.5 + spread * jitter)
+}
+
+/// How long not to campaign after this member's vote has changed, if its disk is slow. The others
+/// probably are as slow: each must finish a running sync and then sync its own vote, and is silent
+/// meanwhile. Another campaign would begin all that again.
+fn time_for_syncs(sync: Duration, heartbeat: Duration) -> Duration {
+    if sync > heartbeat { 3 * sync } else { Duration::ZERO }
 }
 
 /// A random number from 0 to 1. Without system randomness, members still differ in when they last

@@ -1,5 +1,5 @@
-//! Leadership transfer (Raft thesis, section 3.10): on request, or because the leader stops, is
-//! removed or has a slow disk.
+//! Leadership transfer (Raft thesis, section 3.10): on request, or because the leader stops or is
+//! removed.
 
 use std::time::{Duration, Instant};
 

@@ -33,6 +33,7 @@ use etcd_base::tasks::{Stage, Stop, Supervisor};
 use etcd_base::types::identity::Identity;
 use etcd_base::types::ids::MemberId;
 use etcd_state::Reader;
+use etcd_storage::wal::Latency;
 
 pub(crate) struct RaftCoreParts {
     pub(crate) id: MemberId,
@@ -40,6 +41,7 @@ pub(crate) struct RaftCoreParts {
     pub(crate) settings: Settings,
     pub(crate) shared: Arc<Shared>,
     pub(crate) network: Network,
+    pub(crate) wal_latency: Latency,
     pub(crate) bootstrap: Bootstrap,
     pub(crate) supervisor: Supervisor,
 }
@@ -115,7 +117,9 @@ impl RaftCoreParts {
         self.spawn("heartbeats", beating);
         let network = || self.network.clone();
         let settings = self.settings;
-        self.spawn("election-timer", run_election_timer(core.clone(), network(), settings, stop()));
+        let latency = self.wal_latency.clone();
+        let timer = run_election_timer(core.clone(), network(), latency, settings, stop());
+        self.spawn("election-timer", timer);
         if settings.early_election {
             let watch = watch_leader(core.clone(), network(), settings.election, stop());
             self.spawn("early-election", watch);
@@ -179,7 +183,7 @@ pub(crate) fn founder(member: &Member) -> (u64, Peer) {
 pub(crate) fn core_config(settings: &Settings) -> Result<Config, ConsensusError> {
     // openraft's own timers are off; `election_timer.rs` and `heartbeats.rs` replace them. Its
     // heartbeat interval and min and max election timeouts only set the timeouts of heartbeats and
-    // votes, and the leader lease. Each should be the election timeout, but they must be ascending.
+    // pre-votes, and the leader lease. Each should be the election timeout, but they must ascend.
     let election = millis(settings.election);
     let count = settings.snapshot_count;
     let catchup = settings.snapshot_catchup_entries;

@@ -10,6 +10,7 @@
 //! | `frame.rs`, `header.rs` | the encoding of a segment |
 //! | `extent.rs`, `map.rs`, `log.rs` | the index range, entry locations, and unwritten entries |
 //! | `shared.rs`, `writer.rs` | the queue and the sync thread |
+//! | `latency.rs` | how long writes take |
 //! | `segment_pool.rs`, `prefill.rs` | the helper thread |
 //! | `read.rs` | reading entries of an open WAL |
 //! | `recover.rs`, `scan.rs`, `window.rs` | recovery, which distinguishes torn writes from damage |
@@ -30,6 +31,7 @@ mod frame;
 pub mod fuzz;
 mod header;
 mod inspect;
+mod latency;
 mod log;
 mod map;
 mod prefill;
@@ -63,6 +65,7 @@ pub(super) use folder::{is_used, remove};
 pub use folder::{release_unused, segments};
 pub use inspect::Inspection;
 pub(super) use inspect::after_break;
+pub use latency::Latency;
 use log::Log;
 use recover::Opened;
 use segment_pool::SegmentPool;
@@ -317,20 +320,13 @@ impl Wal {
         self.inner.shared.state.lock().log.positions()
     }
 
-    /// The longest write-and-fsync since the previous call, including one still running.
-    pub fn slowest_sync(&self) -> Duration {
-        self.inner.shared.slowest_sync()
+    pub fn latency(&self) -> &Latency {
+        &self.inner.shared.latency
     }
 
     /// Whether the last write-and-fsync was as fast as on an idle disk.
     pub fn is_brisk(&self) -> bool {
-        self.inner.shared.newest_sync() < FAST_SYNC
-    }
-
-    /// How long the WAL's current task (write, fsync or segment change) has been running; zero when
-    /// idle.
-    pub fn at_work(&self) -> Duration {
-        self.inner.shared.at_work()
+        self.latency().last_sync() < FAST_SYNC
     }
 
     /// The error that ended the WAL, if any. Polled so that a disk failure between writes is

@@ -3,11 +3,12 @@
 
 use std::io;
 use std::mem;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
+use super::latency::Latency;
 use super::log::Log;
 use super::map::Map;
 use super::types::{Frame, LogPos};
@@ -76,19 +77,7 @@ pub(crate) struct Shared {
     /// Signals queued operations instead of `wake` when a test drives the WAL without threads.
     #[cfg(any(test, feature = "testing"))]
     pub(super) queued: tokio::sync::Notify,
-    latency: Mutex<SyncLatency>,
-}
-
-/// Latency measurements of the WAL's writes.
-#[derive(Default)]
-struct SyncLatency {
-    /// When the running write-and-fsync began.
-    began: Option<Instant>,
-    /// The longest write-and-fsync since [`Shared::slowest_sync`] was last called.
-    longest: Duration,
-    newest: Duration,
-    /// When the WAL's current task (write, fsync or segment change) began.
-    task_began: Option<Instant>,
+    pub(super) latency: Latency,
 }
 
 /// The next task of the sync thread.
@@ -118,7 +107,7 @@ impl Shared {
             wake: Condvar::new(),
             #[cfg(any(test, feature = "testing"))]
             queued: tokio::sync::Notify::new(),
-            latency: Mutex::default(),
+            latency: Latency::default(),
         }
     }
 
@@ -149,7 +138,7 @@ impl Shared {
         state.calls.push((call, done));
         let batch = state.take();
         drop(state);
-        self.latency.lock().task_began = Some(Instant::now());
+        self.latency.task_begins();
         batch
     }
 
@@ -189,7 +178,7 @@ impl Shared {
     /// marker frame should confirm that write as durable.
     pub(crate) fn written(&self, unconfirmed: bool) {
         // Reset the WAL's task timer before another thread can start a write.
-        self.latency.lock().task_began = None;
+        self.latency.task_ended();
         let mut state = self.state.lock();
         state.busy = false;
         let begins = unconfirmed && !state.unconfirmed;
@@ -199,37 +188,6 @@ impl Shared {
         if begins || waits {
             self.wake.notify_one();
         }
-    }
-
-    /// Starts timing a write-and-fsync.
-    pub(crate) fn sync_begins(&self) {
-        self.latency.lock().began = Some(Instant::now());
-    }
-
-    /// Records the duration of a successful write-and-fsync.
-    pub(crate) fn sync_ended(&self) {
-        let mut latency = self.latency.lock();
-        let took = latency.began.take().map(|began| Instant::now().duration_since(began));
-        latency.newest = took.unwrap_or_default();
-        latency.longest = latency.longest.max(latency.newest);
-    }
-
-    /// Duration of the last write-and-fsync.
-    pub(crate) fn newest_sync(&self) -> Duration {
-        self.latency.lock().newest
-    }
-
-    /// The longest write-and-fsync since the previous call, including one still running.
-    pub(crate) fn slowest_sync(&self) -> Duration {
-        let mut latency = self.latency.lock();
-        let waits = latency.began.map(|began| Instant::now().duration_since(began));
-        mem::take(&mut latency.longest).max(waits.unwrap_or_default())
-    }
-
-    /// How long the WAL's current write, fsync or segment change has been running; zero when idle.
-    pub(crate) fn at_work(&self) -> Duration {
-        let task_began = self.latency.lock().task_began;
-        task_began.map_or(Duration::ZERO, |since| Instant::now().duration_since(since))
     }
 
     /// Stores Raft's encoded commit position, to be written with the next WAL batch.
@@ -247,7 +205,7 @@ impl Shared {
     /// `idle_timeout`.
     pub(crate) fn next(&self, idle_timeout: Option<Duration>) -> Task {
         let task = self.wait(idle_timeout);
-        self.latency.lock().task_began = Some(Instant::now());
+        self.latency.task_begins();
         task
     }
 

@@ -305,7 +305,7 @@ impl Writer {
         // A copy-on-write file system needs new space even where a segment is reserved.
         let begun = self.spares.retry_while_full(|| {
             if sync {
-                self.shared.sync_begins();
+                self.shared.latency.sync_begins();
             }
             failpoint::hit(Point::WalUnwritten);
             let begun = Instant::now();
@@ -330,7 +330,7 @@ impl Writer {
             self.active.file.sync().map_err(named("fsync"))?;
             took = Instant::now().duration_since(written);
             failpoint::hit(Point::WalSynced);
-            self.shared.sync_ended();
+            self.shared.latency.sync_ended();
             self.durable = self.seq - 1;
             self.unconfirmed = true;
         }

@@ -7,11 +7,12 @@ use std::process::Command;
 
 use super::{Trial, hold_for, others, rounds};
 use crate::support::allowed::{own_disk, skip};
-use crate::support::cluster::requests::put;
+use crate::support::cluster::requests::{put, rpc_briefly};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::http;
 use crate::support::process::Process;
 use crate::support::server::Kind;
+use crate::support::session::put_request;
 use crate::support::shim;
 use crate::support::wait::eventually;
 
@@ -83,10 +84,37 @@ async fn a_leader_whose_disk_stalls_is_replaced_and_says_so() {
     }
 }
 
+/// The Go etcd keeps serving there too, without an election. A leader that hangs is still replaced.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
+async fn on_storage_that_is_slow_for_all_the_leader_stays_and_every_write_succeeds() {
+    let mut cluster = Cluster::start(Plan::production()).await;
+    let before = cluster.leadership().await;
+    let rule = format!("sync .wal slow {}", 6 * cluster.election_timeout().as_millis() / 5);
+    for member in &cluster.members {
+        std::fs::write(member.home().join("rules"), &rule).unwrap();
+    }
+    for number in 0..9 {
+        put(&cluster.client(number % 3), "slow", &number.to_string()).await;
+    }
+    assert_eq!(cluster.metric(before.1, "etcd_rs_disk_slow_total"), Some(1.0));
+    assert_eq!(cluster.leadership().await, before);
+
+    let stuck = before.1;
+    let rules = cluster.members[stuck].home().join("rules");
+    std::fs::write(rules, format!("sync .wal slow {FOR_GOOD}")).unwrap();
+    let rest = others(&cluster, stuck);
+    // This write begins the sync that hangs, so it need not succeed.
+    let _ = rpc_briefly(cluster.client(rest[0]).kv().put(put_request("slow", "hangs"))).await;
+    let successor = cluster.leader_of(&rest).await;
+    put(&cluster.client(successor), "slow", "after").await;
+    cluster.kill(stuck);
+}
+
 /// A sync duration in milliseconds that outlasts the test.
 const FOR_GOOD: u32 = 3_600_000;
 
-/// Every member has already had a slow period, and used up its one leadership transfer for it.
+/// The other disks still count as slow, but they are better than one that hangs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes long: .ci/run faults"]
 async fn a_leader_whose_disk_hangs_after_all_disks_were_slow_is_replaced() {
