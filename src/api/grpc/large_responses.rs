@@ -18,7 +18,7 @@ use super::framing::frame;
 use super::framing::stream::prefix;
 use crate::backend::Backend;
 use crate::{errors, header};
-use etcd_base::memory::shares;
+use etcd_base::memory::{free_bytes, shares};
 use etcd_base::tasks::FairShare;
 use etcd_base::types::range::KeyRange;
 use etcd_net::transport::{Account, Purpose, Reservation};
@@ -52,16 +52,24 @@ const MAX_RESPONSE_BYTES: usize = i32::MAX as usize;
 /// The number of the field `RangeResponse.kvs`.
 const KVS: u32 = 2;
 
-/// The size of the largest response that this member builds.
-pub(super) fn max_response_bytes() -> usize {
+/// The size up to which this member builds any response, whatever else it holds.
+pub(super) fn guaranteed_response_bytes() -> usize {
     MAX_RESPONSE_BYTES.min(shares().clients.largest_response / TWICE)
 }
 
-/// The error for a response above [`max_response_bytes`].
-pub(super) fn too_large() -> Status {
-    match max_response_bytes() {
-        MAX_RESPONSE_BYTES => errors::response_too_large(MAX_RESPONSE_BYTES),
-        limit => errors::response_exceeds_memory(limit),
+/// The size of the largest response that a read may build now, if it runs alone. The read also fills
+/// the value cache.
+fn max_response_bytes() -> usize {
+    let free = usize::try_from(free_bytes()).unwrap_or(usize::MAX);
+    let bytes = free.saturating_sub(shares().value_cache) / TWICE;
+    bytes.clamp(guaranteed_response_bytes(), MAX_RESPONSE_BYTES)
+}
+
+/// The error for a response above `limit` bytes.
+pub(super) fn too_large(limit: usize) -> Status {
+    match limit {
+        MAX_RESPONSE_BYTES => errors::response_too_large(limit),
+        _ => errors::response_exceeds_memory(limit),
     }
 }
 
@@ -223,6 +231,7 @@ async fn read_blocking<M: WithHeader>(
         let build = move |reserved: &Reservation| {
             let max_bytes = if reserved.is_max() { max_response_bytes() } else { wanted };
             match read(&backend.reader, max_bytes) {
+                Err(ReadError::TooLarge(_)) if reserved.is_max() => Err(too_large(max_bytes)),
                 Err(ReadError::TooLarge(_)) => Ok(None),
                 response => completed(&backend, response)?.into_chunks().map(Some),
             }
@@ -232,7 +241,6 @@ async fn read_blocking<M: WithHeader>(
             run_within_budget(&caller.account, connection.clone(), bytes, build).await?;
         match made? {
             Some(response) => return Ok(Encoded::reserved(response, reserved)),
-            None if reserved.is_max() => return Err(too_large()),
             None => wanted = wanted.saturating_mul(STEP).max(SMALL_BYTES),
         }
     }

@@ -65,6 +65,13 @@ pub fn shares() -> &'static Shares {
     &sizing(None, Role::Member).1
 }
 
+/// The bytes that the process could allocate now. It takes milliseconds to find out.
+pub fn free_bytes() -> u64 {
+    // The allocator would otherwise keep what the last large response has freed for a second.
+    mimalloc::collect(true);
+    system::free_bytes(Path::new("/"), limit().bytes)
+}
+
 /// Fixes the limit and logs it. A server calls this before anything uses [`shares()`].
 pub fn configure(setting: Option<u64>, role: Role) {
     let (limit, shares) = sizing(setting, role);

@@ -54,7 +54,8 @@ pub struct ClientShares {
     pub small_responses: usize,
     pub medium_responses: usize,
     pub large_responses: usize,
-    /// What a response that runs alone may take instead of `large_responses`.
+    /// What a response that runs alone may take instead of `large_responses`, even if no more
+    /// memory is free.
     pub largest_response: usize,
     pub streams: usize,
     pub queued_events: usize,

@@ -1,4 +1,4 @@
-//! Reads how much memory the kernel gives this process.
+//! Reads how much memory the kernel gives this process, and how much of it is free.
 
 use std::fs;
 use std::path::{Component, Path, PathBuf};
@@ -13,6 +13,19 @@ pub(super) fn limit(root: &Path) -> Limit {
         Some(bytes) if bytes < machine => Limit { bytes, source: Source::Cgroup },
         _ => Limit { bytes: machine, source: Source::Machine },
     }
+}
+
+/// What the process does not use of `limit`, or what the machine has left if that is less. Mapped
+/// files do not count, since the kernel can drop them. Zero if the process's usage is unknown.
+pub(super) fn free_bytes(root: &Path, limit: u64) -> u64 {
+    let status = read(&root.join("proc/self/status"));
+    // Linux before 4.5 may report only the sum.
+    let Some(used) = field(&status, "RssAnon:").or_else(|| field(&status, "VmRSS:")) else {
+        return 0;
+    };
+    let unused = limit.saturating_sub(used.saturating_mul(1024));
+    let available = field(&read(&root.join("proc/meminfo")), "MemAvailable:");
+    available.map_or(unused, |kibibytes| unused.min(kibibytes.saturating_mul(1024)))
 }
 
 /// LXC shows a container's memory only in the file, which systemd's `ProcSubset=pid` hides.
@@ -189,6 +202,23 @@ mod tests {
     #[test]
     fn a_process_outside_its_namespace_is_not_limited_by_it() {
         assert_eq!(found(V2, "0::/../other", &[("cg/memory.max", "500")]), MACHINE);
+    }
+
+    #[test]
+    fn free_memory_is_what_neither_the_process_nor_its_neighbours_use() {
+        let free = |status: &str, meminfo: &str| {
+            let root = tempfile::tempdir().unwrap();
+            fs::create_dir_all(root.path().join("proc/self")).unwrap();
+            fs::write(root.path().join("proc/self/status"), status).unwrap();
+            fs::write(root.path().join("proc/meminfo"), meminfo).unwrap();
+            free_bytes(root.path(), 100 << 10) >> 10
+        };
+        let status = "VmRSS:\t 30 kB\nRssAnon:\t 20 kB";
+        assert_eq!(free(status, "MemAvailable: 500 kB"), 80);
+        assert_eq!(free(status, "MemAvailable: 50 kB"), 50);
+        assert_eq!(free("VmRSS:\t 30 kB", ""), 70);
+        assert_eq!(free("RssAnon:\t 101 kB", ""), 0);
+        assert_eq!(free("", "MemAvailable: 50 kB"), 0);
     }
 
     #[test]

@@ -9,23 +9,30 @@ use futures::future::join_all;
 use tonic::{Code, Status};
 
 use super::{MIB, assert_no_refusal, peak};
+use crate::support::cluster::requests::prefix;
 use crate::support::http::post;
 use crate::support::server::{Kind, Server};
 use crate::support::session::{Session, fill, opening, put_request};
 use crate::support::wait::within;
 
-/// The values have 12 MiB together, and the largest response has 8 MiB.
+/// The values have 12 MiB together, and the largest response to a write has 8 MiB.
 const KEYS: usize = 48;
 const VALUE_BYTES: usize = MIB / 4;
+/// With these the values have 60 MiB, which cannot be in memory twice.
+const LARGE_VALUE_BYTES: usize = 5 * MIB / 4;
 
 fn key(number: usize) -> String {
     format!("k{number:02}")
 }
 
 async fn start() -> (Server, Session) {
+    start_with(VALUE_BYTES).await
+}
+
+async fn start_with(value_bytes: usize) -> (Server, Session) {
     let server = Server::start_with(&Kind::Ours, "http", &["--memory-limit=128MiB"]);
     let mut session = Session::connect(&server.url()).await;
-    let value = "v".repeat(VALUE_BYTES);
+    let value = "v".repeat(value_bytes);
     fill(&mut session, KEYS, |number| put_request(&key(number), &value)).await;
     (server, session)
 }
@@ -63,7 +70,7 @@ fn assert_within_limit(server: &Server) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_cannot_fit_is_refused_and_an_error_says_whether_it_was_written() {
-    let (server, mut session) = start().await;
+    let (server, mut session) = start_with(LARGE_VALUE_BYTES).await;
     let kv = &mut session.kv;
     let sorted = RangeRequest {
         sort_order: SortOrder::Descend.into(),
@@ -94,6 +101,24 @@ async fn what_cannot_fit_is_refused_and_an_error_says_whether_it_was_written() {
     assert!(message.contains("was applied at revision 50"), "{message}");
     assert_eq!(session.value("x").await, "written");
     assert_within_limit(&server);
+}
+
+/// The API server lists in pages of 10,000 keys, and several may start at once.
+#[tokio::test(flavor = "multi_thread")]
+async fn kubernetes_lists_62_megabytes_of_secrets_in_512_mebibytes() {
+    const SECRETS: usize = 620;
+    let server = Server::start_with(&Kind::Ours, "http", &["--memory-limit=512MiB"]);
+    let mut session = Session::connect(&server.url()).await;
+    let value = "s".repeat(100_000);
+    fill(&mut session, SECRETS, |number| put_request(&format!("/secrets/{number}"), &value)).await;
+    let page = RangeRequest { limit: 10_000, ..prefix("/secrets/") };
+    let list = async |_| {
+        let mut kv = Session::connect(&server.url()).await.kv;
+        kv.range(page.clone()).await.unwrap().into_inner().kvs.len()
+    };
+    assert_eq!(within("the lists", join_all((0..6).map(list))).await, [SECRETS; 6]);
+    assert_no_refusal(server.address());
+    assert!(peak(&server) < 512 * MIB, "{} MiB", peak(&server) / MIB);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -19,7 +19,7 @@ use crate::grpc::framing::frame;
 use crate::grpc::framing::stream::Yield;
 use crate::grpc::identity::CallCredentials;
 use crate::grpc::large_responses;
-use crate::grpc::large_responses::{WithHeader, max_response_bytes, run_within_budget};
+use crate::grpc::large_responses::{WithHeader, guaranteed_response_bytes, run_within_budget};
 use crate::grpc::propose::{mismatch, propose};
 use crate::metrics::Read;
 use crate::{check, errors, header};
@@ -107,7 +107,7 @@ fn is_streamable_order(request: &RangeRequest) -> bool {
 async fn read_sorted(caller: &WaitingCaller, request: RangeRequest) -> Result<RangeChunk, Status> {
     let WaitingCaller { shared, account, .. } = caller;
     let reader = shared.backend.reader.clone();
-    let max_bytes = MAX_SORTED_BYTES.min(max_response_bytes());
+    let max_bytes = MAX_SORTED_BYTES.min(guaranteed_response_bytes());
     let read = move |_: &Reservation| reader.range_within(&request, max_bytes);
     let (read, reserved) =
         run_within_budget(account, FairShare::current(), max_bytes, read).await?;

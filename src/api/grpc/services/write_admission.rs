@@ -8,7 +8,7 @@ use super::kv::wait_until_current;
 use crate::errors;
 use crate::grpc::call::WaitingCaller;
 use crate::grpc::framing::body::Encoded;
-use crate::grpc::large_responses::{max_response_bytes, too_large};
+use crate::grpc::large_responses::{guaranteed_response_bytes, too_large};
 use crate::grpc::propose::check_write;
 use etcd_base::tasks::blocking::run_blocking;
 use etcd_net::transport::{Purpose, Reservation};
@@ -24,7 +24,7 @@ pub(super) async fn admit(caller: &WaitingCaller, op: &Op) -> Result<Option<Rese
     if bytes <= CHARGED_BYTES {
         return Ok(None);
     }
-    if bytes > max_response_bytes() {
+    if bytes > guaranteed_response_bytes() {
         // Boxed, so that the rare check does not enlarge the future of every write.
         Box::pin(check_size(caller, op)).await?;
     }
@@ -40,7 +40,8 @@ pub(super) fn hold(response: Bytes, revision: i64, reserved: Option<Reservation>
     }
 }
 
-/// Refuses a write whose response cannot fit. That reveals a size, so the permissions come first.
+/// Refuses a write whose response may not fit: memory that is free now may be gone once the write is
+/// applied. That reveals a size, so the permissions come first.
 async fn check_size(caller: &WaitingCaller, op: &Op) -> Result<(), Status> {
     let WaitingCaller { shared, credentials, .. } = caller;
     check_write(&shared.backend, op).await?;
@@ -49,9 +50,9 @@ async fn check_size(caller: &WaitingCaller, op: &Op) -> Result<(), Status> {
     let reader = shared.backend.reader.clone();
     let op = op.clone();
     let bytes = run_blocking(move || reader.min_response_bytes(&op)).await;
-    if bytes.map_err(|error| errors::internal(&error))? > max_response_bytes() {
+    if bytes.map_err(|error| errors::internal(&error))? > guaranteed_response_bytes() {
         admitted.recheck(&shared.backend)?;
-        return Err(errors::not_applied(&too_large()));
+        return Err(errors::not_applied(&too_large(guaranteed_response_bytes())));
     }
     Ok(())
 }
