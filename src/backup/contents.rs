@@ -9,6 +9,7 @@ use serde::Deserialize;
 
 use super::Attachments;
 use super::error::BackupError;
+use etcd_base::types::go_formats::nil_as_empty;
 use etcd_base::types::hash::Sha256;
 use etcd_base::types::ids::MemberId;
 use etcd_base::types::revision::Revision;
@@ -41,14 +42,14 @@ pub struct Contents {
 #[derive(Debug, Deserialize)]
 struct MemberRow {
     id: u64,
-    #[serde(default, rename = "peerURLs")]
+    #[serde(default, rename = "peerURLs", deserialize_with = "nil_as_empty")]
     peer_urls: Vec<String>,
     #[serde(default, rename = "isLearner")]
     is_learner: bool,
     #[serde(default)]
     name: String,
-    #[serde(default, rename = "clientURLs")]
-    client_urls: Option<Vec<String>>,
+    #[serde(default, rename = "clientURLs", deserialize_with = "nil_as_empty")]
+    client_urls: Vec<String>,
 }
 
 impl Contents {
@@ -226,7 +227,7 @@ impl Contents {
         let rows: Vec<MemberRow> = self.all("members", |_, value| {
             serde_json::from_slice(&value).map_err(|error| error.to_string())
         })?;
-        let has_urls = |row: &MemberRow| row.client_urls.as_ref().is_some_and(|it| !it.is_empty());
+        let has_urls = |row: &MemberRow| !row.client_urls.is_empty();
         Ok(rows.into_iter().filter(has_urls).map(|row| MemberId(row.id)).collect())
     }
 

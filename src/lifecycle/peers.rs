@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::record::Witness;
+use etcd_base::types::go_formats::nil_as_empty;
 use etcd_base::types::history::{History, Lineage};
 use etcd_base::types::ids::{ClusterId, MemberId};
 use etcd_base::types::origin::Origin;
@@ -12,11 +13,11 @@ use etcd_base::types::url::Url;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedMember {
     pub id: u64,
-    #[serde(default, rename = "peerURLs")]
+    #[serde(default, rename = "peerURLs", deserialize_with = "nil_as_empty")]
     pub peer_urls: Vec<String>,
     #[serde(default)]
     pub name: String,
-    #[serde(default, rename = "clientURLs")]
+    #[serde(default, rename = "clientURLs", deserialize_with = "nil_as_empty")]
     pub client_urls: Vec<String>,
     #[serde(default, rename = "isLearner")]
     pub is_learner: bool,

@@ -10,6 +10,7 @@ use super::datadir::{Lock, PROXY, claim, create_private, discard_first_start};
 use super::error::StorageError;
 use super::format;
 use etcd_base::files;
+use etcd_base::types::go_formats::nil_as_empty;
 
 /// Size limit for reading `proxy/cluster`; enough for thousands of members.
 const MAX_BYTES: u64 = 1 << 20;
@@ -23,7 +24,7 @@ pub struct ProxyDir {
 
 #[derive(Deserialize, Serialize)]
 struct Cluster {
-    #[serde(rename = "PeerURLs")]
+    #[serde(rename = "PeerURLs", deserialize_with = "nil_as_empty")]
     peer_urls: Vec<String>,
 }
 

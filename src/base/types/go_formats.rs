@@ -1,11 +1,22 @@
-//! Go's syntax for numbers, durations and quoted strings, on which scripts for etcd rely.
+//! Go's syntax for numbers, durations, quoted strings and JSON, on which etcd and its scripts rely.
 
 pub mod syntax;
 
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use serde::{Deserialize, Deserializer};
+
 use syntax::NumberError;
+
+/// For `deserialize_with` on a slice or map in Go's JSON, which has `null` for one that is nil.
+pub fn nil_as_empty<'de, D, T>(deserializer: D) -> Result<T, D::Error>
+where
+    D: Deserializer<'de>,
+    T: Deserialize<'de> + Default,
+{
+    Option::deserialize(deserializer).map(Option::unwrap_or_default)
+}
 
 /// A text in double quotes as Go's `%q` writes it; bytes that are not UTF-8 become `\x..`.
 pub fn quote(bytes: &[u8]) -> String {

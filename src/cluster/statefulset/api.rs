@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use etcd_base::types::go_formats::nil_as_empty;
 use etcd_base::types::url::Url;
 use etcd_config::{Config, Tls, TlsLimits};
 use etcd_net::transport::{Material, dial, http_client};
@@ -39,6 +40,7 @@ pub(super) struct Object {
     #[serde(skip)]
     path: String,
     metadata: Metadata,
+    #[serde(deserialize_with = "nil_as_empty")]
     pub(super) data: BTreeMap<String, String>,
 }
 
@@ -80,6 +82,7 @@ struct EndpointSlice {
 #[derive(Deserialize)]
 struct Endpoint {
     hostname: Option<String>,
+    #[serde(deserialize_with = "nil_as_empty")]
     addresses: Vec<IpAddr>,
 }
 

@@ -16,6 +16,7 @@ use super::settings::{
 };
 use super::{failure, plain_failure, settings};
 use etcd_base::args::Values;
+use etcd_base::types::go_formats::nil_as_empty;
 use etcd_base::types::url::Url;
 use etcd_cli::command::Environment;
 use etcd_cli::command::failure::{ExitKind, Failure};
@@ -123,9 +124,9 @@ pub(super) fn hint(response: &Response) -> String {
 pub(super) struct Member {
     pub(super) id: String,
     pub(super) name: String,
-    #[serde(rename = "peerURLs")]
+    #[serde(rename = "peerURLs", deserialize_with = "nil_as_empty")]
     pub(super) peer_urls: Vec<String>,
-    #[serde(rename = "clientURLs")]
+    #[serde(rename = "clientURLs", deserialize_with = "nil_as_empty")]
     pub(super) client_urls: Vec<String>,
 }
 
@@ -239,6 +240,7 @@ impl Client {
     pub(super) async fn members(&self) -> Result<Vec<Member>, Error> {
         #[derive(Deserialize)]
         struct List {
+            #[serde(deserialize_with = "nil_as_empty")]
             members: Vec<Member>,
         }
         let response = self.send(&Request::get("/v2/members")).await?;

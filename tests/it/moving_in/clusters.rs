@@ -3,10 +3,13 @@
 use std::fs;
 use std::path::Path;
 
+use etcd::proto::etcdserverpb::MemberPromoteRequest;
+
 use super::exchange::{WAITING, go_cluster, launch_go, refusal, wait_log, write};
+use super::preflight::preflight;
 use super::{assert_says, etcdutl};
 use crate::support::cluster::requests::{self, get, rpc_briefly};
-use crate::support::cluster::{Cluster, Plan};
+use crate::support::cluster::{Added, Cluster, Plan};
 use crate::support::http::{request, send_form};
 use crate::support::wait::{comes_true, eventually};
 use crate::support::{reference, session};
@@ -155,6 +158,41 @@ async fn a_member_among_go_peers_names_them_and_goes_back_until_there_is_a_major
     cluster.same_everywhere().await;
     assert!(cluster.status(learner).await.is_learner);
     assert!(get(&cluster.client(0), "meanwhile").await.is_some());
+}
+
+/// kubeadm adds each member as a learner, and promotes it. No Raft snapshot covers these changes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs real etcd"]
+async fn a_cluster_that_has_grown_by_promotions_passes_preflight_and_converts() {
+    for release in [reference::folder(), reference::newest()] {
+        let mut cluster = go_cluster(&release, plan().members(1)).await;
+        for _ in 0..2 {
+            let Added { node, id } = cluster.add(0, true).await;
+            launch_go(&mut cluster, node, &release);
+            cluster.wait_ready(node).await;
+            let client = cluster.client(0);
+            comes_true("the promotion", async || {
+                rpc_briefly(client.cluster().member_promote(MemberPromoteRequest { id })).await.ok()
+            })
+            .await;
+        }
+        write(&mut cluster.retrying_client(2), "grown").await;
+        cluster.same_everywhere().await;
+        for member in &cluster.members {
+            let pid = member.process.as_ref().unwrap().pid().to_string();
+            preflight(&["--pid", &pid], &[]).passes(&[]);
+        }
+        (0..3).for_each(|member| cluster.kill(member));
+        import(&cluster, 2, &set_aside(&cluster, 2));
+        (0..3).for_each(|member| cluster.launch(member));
+        for member in 0..3 {
+            cluster.wait_ready(member).await;
+        }
+        cluster.same_everywhere().await;
+        let members = cluster.list(1).await;
+        assert_eq!(Vec::from_iter(members.iter().map(|it| it.is_learner)), [false; 3]);
+        assert!(cluster.has_key(0, "grown").await);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

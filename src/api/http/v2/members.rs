@@ -14,6 +14,7 @@ use super::cluster::V2Member;
 use crate::backend::Backend;
 use crate::errors;
 use crate::http::respond;
+use etcd_base::types::go_formats::nil_as_empty;
 use etcd_base::types::ids::MemberId;
 use etcd_base::types::url::Url;
 use etcd_consensus::{Change, ChangeError};
@@ -136,6 +137,7 @@ fn peer_urls(headers: &HeaderMap, body: &[u8]) -> Result<Vec<String>, Refusal> {
     #[derive(Deserialize)]
     struct Body {
         #[serde(default, rename = "peerURLs", alias = "peerUrls", alias = "PeerURLs")]
+        #[serde(deserialize_with = "nil_as_empty")]
         peer_urls: Vec<String>,
     }
     let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();

@@ -4,6 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use prost::Message;
+use serde_json::json;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::alarms::Alarm;
@@ -159,10 +160,18 @@ struct ClusterVersion {
     version: Bytes,
 }
 
-#[derive(Clone, Copy, PartialEq, Message)]
+#[derive(Clone, PartialEq, Message)]
 struct MemberAttributes {
     #[prost(uint64, tag = "1")]
     member: u64,
+    #[prost(message, optional, tag = "2")]
+    attributes: Option<Attributes>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Attributes {
+    #[prost(string, tag = "1")]
+    name: String,
 }
 
 /// The v2 store request in an entry, if it holds one.
@@ -185,8 +194,9 @@ pub(in crate::migration) fn v2_request(entry: &Entry) -> Option<V2Request> {
         V2Envelope { cluster_version: Some(ClusterVersion { version }), .. } => {
             Some(put("/0/version".to_owned(), version))
         }
-        V2Envelope { member_attributes: Some(MemberAttributes { member }), .. } => {
-            Some(put(format!("/0/members/{member:x}/attributes"), Bytes::new()))
+        V2Envelope { member_attributes: Some(MemberAttributes { member, attributes }), .. } => {
+            let value = json!({ "name": attributes.unwrap_or_default().name }).to_string();
+            Some(put(format!("/0/members/{member:x}/attributes"), value.into()))
         }
         V2Envelope { v2, .. } => v2.filter(is_known),
     }

@@ -12,6 +12,7 @@ use super::entry::v2_request;
 use super::log::{Entry, GoLog};
 use super::snapshot::GoSnapshot;
 use crate::BackupError;
+use etcd_base::types::go_formats::nil_as_empty;
 use etcd_base::types::ids::MemberId;
 use etcd_consensus::Member;
 
@@ -35,13 +36,13 @@ const ADD_LEARNER: i32 = 3;
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct MemberAttributes {
-    #[serde(rename = "peerURLs")]
+    #[serde(rename = "peerURLs", deserialize_with = "nil_as_empty")]
     peer_urls: Vec<String>,
     #[serde(rename = "isLearner")]
     is_learner: bool,
     name: String,
-    #[serde(rename = "clientURLs")]
-    client_urls: Option<Vec<String>>,
+    #[serde(rename = "clientURLs", deserialize_with = "nil_as_empty")]
+    client_urls: Vec<String>,
     #[serde(rename = "isPromote")]
     is_promote: bool,
 }
@@ -102,7 +103,8 @@ impl GoMembers {
                 members.accepted.extend(change.map(|change| (entry.index, change)));
             }
         }
-        // Member names are not in `ConfChange` entries, so take them from the bbolt database.
+        // `member add` gives no name. The member publishes it later, in an entry that etcd before
+        // 3.5.20 may not apply to the database.
         for row in rows.into_iter().filter(|row| !row.name.is_empty()) {
             if let Some(member) = members.present.get_mut(&row.id.0)
                 && (snapshot.is_none() || member.name.is_empty())
@@ -110,7 +112,11 @@ impl GoMembers {
                 member.name = row.name;
             }
         }
-
+        for (id, name) in log.entries.values().rev().filter_map(publication) {
+            if let Some(member) = members.present.get_mut(&id.0).filter(|it| it.name.is_empty()) {
+                member.name = name;
+            }
+        }
         Ok(members)
     }
 
@@ -164,17 +170,22 @@ impl GoMembers {
 
     /// The members that have published their attributes, by the `.snap` file or by `log`.
     pub(in crate::migration) fn published(&self, log: &GoLog) -> BTreeSet<MemberId> {
-        let publisher = |entry: &Entry| {
-            let path = v2_request(entry)?.path;
-            let id = str::from_utf8(&path).ok()?.strip_prefix("/0/members/")?;
-            u64::from_str_radix(id.strip_suffix("/attributes")?, 16).ok().map(MemberId)
-        };
-        log.entries.values().filter_map(publisher).chain(self.published.iter().copied()).collect()
+        let publishers = log.entries.values().filter_map(publication).map(|(id, _)| id);
+        publishers.chain(self.published.iter().copied()).collect()
     }
 
     pub(in crate::migration) fn removed(&self) -> Vec<MemberId> {
         self.removed.iter().map(|id| MemberId(*id)).collect()
     }
+}
+
+/// The member that publishes its attributes in an entry, and its name.
+fn publication(entry: &Entry) -> Option<(MemberId, String)> {
+    let request = v2_request(entry)?;
+    let id = str::from_utf8(&request.path).ok()?.strip_prefix("/0/members/")?;
+    let id = u64::from_str_radix(id.strip_suffix("/attributes")?, 16).ok()?;
+    let attributes: MemberAttributes = serde_json::from_slice(&request.value).unwrap_or_default();
+    Some((MemberId(id), attributes.name))
 }
 
 /// Extracts the membership from the v2 tree of a `.snap` file.
@@ -200,7 +211,7 @@ pub(in crate::migration) fn members_in(tree: &Value) -> Result<GoMembers, String
         let raft = value("raftAttributes")?;
         let own = value("attributes")?;
         let id = id(&text)?;
-        if own.client_urls.is_some_and(|urls| !urls.is_empty()) {
+        if !own.client_urls.is_empty() {
             members.published.insert(MemberId(id));
         }
         let is_learner = raft.is_learner;
@@ -217,6 +228,26 @@ pub(in crate::migration) fn members_in(tree: &Value) -> Result<GoMembers, String
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_promotion_has_null_for_the_peer_urls() {
+        let mut members = GoMembers::default();
+        for (kind, context) in [
+            (
+                ADD_LEARNER,
+                r#"{"id":7,"peerURLs":["http://a:1"],"isLearner":true,"clientURLs":null}"#,
+            ),
+            (ADD, r#"{"id":7,"peerURLs":null,"isPromote":true}"#),
+        ] {
+            let change = Change { kind, node: 7, context: context.into() }.encode_to_vec();
+            assert!(members.apply(change.into(), &BTreeSet::new()).unwrap().is_some());
+        }
+        let promoted = &members.present()[0];
+        assert_eq!(
+            (promoted.is_learner, promoted.peer_urls.join(",")),
+            (false, "http://a:1".into())
+        );
+    }
 
     #[test]
     fn whatever_the_database_lists_the_members_are_those_of_the_log() {

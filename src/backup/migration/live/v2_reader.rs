@@ -10,6 +10,7 @@ use super::FollowError;
 use super::v2_api::{V2Api, failed, unavailable};
 use crate::BackupError;
 use crate::migration::go::v2::{V2Auth, V2Content, V2Node, parse_expiry};
+use etcd_base::types::go_formats::nil_as_empty;
 use etcd_net::client::{Client, v2};
 
 /// How long the v2 index must stay unchanged before the contents count as final.
@@ -47,7 +48,7 @@ struct ListedNode {
     expiration: Option<String>,
     #[serde(default, rename = "ttl")]
     _ttl: i64,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "nil_as_empty")]
     nodes: Vec<Self>,
     #[serde(default)]
     modified_index: i64,

@@ -11,6 +11,7 @@ use super::http::{HttpResponse, Service};
 use super::registration::{
     self, InitialCluster, LocalMember, Registered, Registrant, RegistryBackend, Retries, size,
 };
+use etcd_base::types::go_formats::nil_as_empty;
 use etcd_config::Config;
 use etcd_net::client::v2::escape;
 
@@ -34,7 +35,7 @@ struct Node {
     key: String,
     #[serde(default)]
     value: String,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "nil_as_empty")]
     nodes: Vec<Self>,
     #[serde(default, rename = "createdIndex")]
     created: u64,
