@@ -97,15 +97,16 @@ pub fn start(
             .is_readonly
             .then_some(settings.max_request_bytes.saturating_mul(JSON_BYTES)),
     });
-    let router = |with_pprof| http::router(&upstream, &registry, with_pprof, forwarder.clone());
-    // The metrics listener is seldom protected, so `etcd grpc-proxy` serves no profiles on it.
-    let for_http = router(settings.pprof && settings.forwards_http);
-    let for_clients = router(settings.pprof);
+    let for_clients = http::router(&upstream, &registry, settings.pprof, forwarder);
+    // A metrics listener is seldom protected, so it forwards no requests and serves no profiles.
+    let for_metrics = http::router(&upstream, &registry, false, None);
     let limits = serving.limits.with_reserve();
-    for bound in listening.http {
-        tracing::info!(address = %bound.url(), "gRPC proxy listening for metrics");
-        let serving = Serving { name: "metrics", limits: limits.clone(), ..serving.clone() };
-        serve(bound, serving, Service::http_only(for_http.clone()))?;
+    for (listeners, router) in [(listening.http, &for_clients), (listening.metrics, &for_metrics)] {
+        for bound in listeners {
+            tracing::info!(address = %bound.url(), "gRPC proxy listening for metrics");
+            let serving = Serving { name: "metrics", limits: limits.clone(), ..serving.clone() };
+            serve(bound, serving, Service::http_only(router.clone()))?;
+        }
     }
     for bound in listening.clients {
         let address = &bound.url().authority;

@@ -44,8 +44,10 @@ pub struct Settings {
 pub struct Listening {
     /// Listeners for gRPC and HTTP.
     pub clients: Vec<Bound>,
-    /// Listeners for HTTP only (`--metrics-addr`).
+    /// Listeners for HTTP only.
     pub http: Vec<Bound>,
+    /// Listeners for metrics and health only.
+    pub metrics: Vec<Bound>,
 }
 
 /// How the proxy registers in the cluster, so that clients find all proxies.

@@ -128,12 +128,13 @@ pub(super) async fn bind_for_proxy(
     let mut open =
         async |name, urls: &[Url]| bind_or_take(urls, options, name, &mut inherited).await;
     let clients = open("client", &member.listen_client_urls).await?;
-    let mut http = open("client-http", &member.listen_client_http_urls).await?;
-    http.extend(open("metrics", &member.listen_metrics_urls).await?);
-    let urls: Vec<Url> = clients.iter().chain(&http).flat_map(Bound::urls).collect();
+    let http = open("client-http", &member.listen_client_http_urls).await?;
+    let metrics = open("metrics", &member.listen_metrics_urls).await?;
+    let urls: Vec<Url> =
+        clients.iter().chain(&http).chain(&metrics).flat_map(Bound::urls).collect();
     let is_encrypted = urls.iter().any(|url| url.scheme.is_tls());
     let tls = is_encrypted.then(|| certificates(config, "client", &config.client_tls, &urls));
-    Ok((Listening { clients, http }, tls.transpose()?))
+    Ok((Listening { clients, http, metrics }, tls.transpose()?))
 }
 
 /// The peer credentials with which a proxy fetches the member list.

@@ -153,14 +153,14 @@ async fn listening(values: &Values, is_encrypted: bool) -> Result<Listening, Str
     let clients = Url::parse(&format!("{scheme}://{address}"))
         .map_err(|error| format!("listen address {address:?}: {error}"))?;
     let clients = open(&clients).await?;
-    let http = match values.text(&flags::METRICS_ADDR) {
+    let metrics = match values.text(&flags::METRICS_ADDR) {
         "" => Vec::new(),
         address => {
             let url = Url::parse(address);
             open(&url.map_err(|error| format!("cannot parse \"metrics-addr\": {error}"))?).await?
         }
     };
-    Ok(Listening { clients, http })
+    Ok(Listening { clients, http: Vec::new(), metrics })
 }
 
 async fn settings(values: &Values) -> Result<Settings, String> {
