@@ -298,10 +298,15 @@ fn remote_plaintext_urls_get_a_warning_or_are_refused() {
         "--initial-cluster=default=https://a:2380",
     ];
     assert!(run(&tls, &[]).unwrap().config.tls.required);
+    let local = "--listen-metrics-urls=http://127.0.0.1:1,http://[::1]:1,http://localhost:2";
+    assert!(run(&[&tls[..], &[local]].concat(), &[]).unwrap().config.tls.required);
     let (code, errors) =
-        refusal(&[&tls[..], &["--listen-metrics-urls=http://127.0.0.1:1"]].concat(), &[]);
+        refusal(&[&tls[..], &["--listen-metrics-urls=http://0.0.0.0:1"]].concat(), &[]);
     assert_eq!((code, errors.len()), (1, 1));
-    assert!(errors[0].contains("write https://127.0.0.1:1"), "{errors:?}");
+    for advice in ["write http://127.0.0.1:1,", "or https://0.0.0.0:1,", "read metrics and health"]
+    {
+        assert!(errors[0].contains(advice), "{errors:?}");
+    }
 }
 
 #[test]

@@ -10,6 +10,10 @@ use crate::settings::tls::{Tls, TlsFlags};
 use crate::stack::{Layer, Stack};
 use etcd_base::types::url::{Scheme, Url};
 
+/// What a plaintext URL lets anyone do.
+const EVERYTHING: &str = "read and write everything";
+const METRICS: &str = "read metrics and health";
+
 pub(super) fn check(stack: &Stack, config: &Config, found: &mut Diagnostics) {
     let member = &config.member;
     let client = [&member.listen_client_urls[..], &member.listen_client_http_urls].concat();
@@ -38,55 +42,85 @@ pub(super) fn check(stack: &Stack, config: &Config, found: &mut Diagnostics) {
 }
 
 /// Refuses plaintext URLs under `--require-tls`; otherwise warns of those that other machines can
-/// reach.
+/// reach. A metrics port on loopback is always allowed: it serves no keys, and accepts no changes.
 fn plaintext_anywhere(stack: &Stack, config: &Config, found: &mut Diagnostics) {
     let member = &config.member;
     let open = |url: &&Url| url.scheme == Scheme::Http;
+    let metrics = Member::LISTEN_METRICS_URLS.name;
+    let open_metrics = member.listen_metrics_urls.iter().filter(open).filter(|url| !url.is_local());
     if config.tls.required {
-        let (demand, remedy) = tls_demand(stack);
-        for (flag, urls) in [
-            (Member::LISTEN_CLIENT_URLS.name, &member.listen_client_urls),
-            (Member::LISTEN_CLIENT_HTTP_URLS.name, &member.listen_client_http_urls),
-            (Member::LISTEN_PEER_URLS.name, &member.listen_peer_urls),
-            (Member::LISTEN_METRICS_URLS.name, &member.listen_metrics_urls),
-            (Member::ADVERTISE_CLIENT_URLS.name, &member.advertise_client_urls),
-            (Member::ADVERTISE_PEER_URLS.name, &member.initial_advertise_peer_urls),
-        ] {
+        let (demand, remedy) = tls_demand(stack, config);
+        let mut refuse = |flag: &str, url: &Url, advice: String| {
+            let origin = stack.describe(flag);
+            found.error(format!(
+                "--{flag} has {url} ({origin}), but {demand} allows no plaintext: {advice}"
+            ));
+        };
+        for (flag, urls) in data_urls(member) {
             for url in urls.iter().filter(open) {
-                found.error(format!(
-                    "--{flag} has {url} ({}), but {demand} allows no plaintext: write https://{}, \
-                     with certificates (`etcd init` creates them), or {remedy}",
-                    stack.describe(flag),
+                let advice = format!(
+                    "write https://{}, with certificates (`etcd cert init` creates them), or \
+                     {remedy}; anyone who can reach a plaintext URL can then {EVERYTHING} without \
+                     a certificate",
                     url.authority
-                ));
+                );
+                refuse(flag, url, advice);
             }
+        }
+        for url in open_metrics {
+            let port = url.port().unwrap_or_default();
+            let advice = format!(
+                "write http://127.0.0.1:{port}, which only this machine can reach, or https://{}, \
+                 which uses the client port's certificates, or {remedy}; anyone who can reach this \
+                 URL can then {METRICS}",
+                url.authority
+            );
+            refuse(metrics, url, advice);
         }
         return;
     }
-    let everything = "read and write everything";
-    for (flag, urls, may) in [
-        (Member::LISTEN_CLIENT_URLS.name, &member.listen_client_urls, everything),
-        (Member::LISTEN_CLIENT_HTTP_URLS.name, &member.listen_client_http_urls, everything),
-        (Member::LISTEN_PEER_URLS.name, &member.listen_peer_urls, everything),
-        (Member::LISTEN_METRICS_URLS.name, &member.listen_metrics_urls, "read metrics and health"),
-    ] {
+    let mut warn = |flag: &str, url: &Url, may: &str| {
+        found.warn(format!(
+            "--{flag} has {url}: anyone who can reach this URL can {may}, unencrypted; use https, \
+             and set --require-tls to forbid plaintext URLs"
+        ));
+    };
+    for (flag, urls) in data_urls(member).iter().filter(|(flag, _)| flag.starts_with("listen-")) {
         for url in urls.iter().filter(open).filter(|url| !url.is_local()) {
-            found.warn(format!(
-                "--{flag} has {url}: anyone who can reach this URL can {may}, unencrypted; use \
-                 https, and set --require-tls to forbid plaintext URLs"
-            ));
+            warn(flag, url, EVERYTHING);
         }
     }
+    open_metrics.for_each(|url| warn(metrics, url, METRICS));
+}
+
+/// The URLs that lead to the keys, by their flags.
+fn data_urls(member: &Member) -> [(&'static str, &[Url]); 5] {
+    [
+        (Member::LISTEN_CLIENT_URLS.name, &member.listen_client_urls),
+        (Member::LISTEN_CLIENT_HTTP_URLS.name, &member.listen_client_http_urls),
+        (Member::LISTEN_PEER_URLS.name, &member.listen_peer_urls),
+        (Member::ADVERTISE_CLIENT_URLS.name, &member.advertise_client_urls),
+        (Member::ADVERTISE_PEER_URLS.name, &member.initial_advertise_peer_urls),
+    ]
+}
+
+/// Whether these are the settings of an etcd without TLS: clients get plaintext, and only the
+/// defaults of `--pki-dir` are https. Any other member needs that directory for its certificates.
+fn is_written_for_plaintext(stack: &Stack, member: &Member) -> bool {
+    let has_tls = |urls: &[Url]| urls.iter().any(|url| url.scheme.is_tls());
+    let is_derived = |flag| stack.origin(flag).is_some_and(|it| it.layer == Layer::Derived);
+    let mut others = data_urls(member).into_iter().filter(|(flag, _)| !is_derived(flag));
+    !has_tls(&member.listen_client_urls) && !others.any(|(_, urls)| has_tls(urls))
 }
 
 /// Names the flag, variable or file key that requires TLS, and says how to turn it off.
-fn tls_demand(stack: &Stack) -> (String, String) {
+fn tls_demand(stack: &Stack, config: &Config) -> (String, String) {
     match stack.origin(TlsFlags::REQUIRED.name) {
         Some(origin) if origin.layer == Layer::Environment => {
             let has_pki_variable = General::PKI_DIR.layer(stack) == Some(Layer::Environment);
-            let remedy = if has_pki_variable {
+            let remedy = if has_pki_variable && is_written_for_plaintext(stack, &config.member) {
                 "set ETCD_REQUIRE_TLS=false and an empty ETCD_PKI_DIR (for etcd.service, run \
-                 `etcd config set require-tls=false pki-dir=`)"
+                 `etcd config set require-tls=false pki-dir=`), which turns off all TLS"
             } else {
                 "set ETCD_REQUIRE_TLS=false (for etcd.service, run `etcd config set require-tls=false`)"
             };

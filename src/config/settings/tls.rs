@@ -156,7 +156,8 @@ settings! {
         /// Validity of generated certificates in years.
         self_signed_cert_validity_years: u32 = Uint("self-signed-cert-validity", "1")
             => |years| Ok(u32::try_from(years).unwrap_or(u32::MAX).max(1));
-        /// Refuse to start if a URL to listen on or to advertise is plaintext http.
+        /// Refuse to start if a URL to listen on or to advertise is plaintext http. A metrics
+        /// URL on loopback is exempt.
         required: bool = Bool("require-tls", "false") as REQUIRED;
         /// Whether to accept private keys and a data directory that other users can read. If unset,
         /// etcd warns about such keys and changes the data directory to mode 0700. If true, etcd

@@ -13,6 +13,8 @@ fn installed(variables: &str) -> (Host, String) {
         "etcd.service",
         unit.replace("/etc/etcd", &folder).replace("/var/lib/etcd", &folder),
     );
+    // The directories that this one stands for are not in the unit's private /tmp.
+    host.write("etcd.service.d/host.conf", format!("[Service]\nBindPaths={folder}\n"));
     host.write("etcd.conf", variables);
     (host, folder)
 }
@@ -62,6 +64,25 @@ fn config_check_knows_the_variables_that_the_service_has_beside_the_file() {
 }
 
 #[test]
+fn config_check_and_set_foresee_a_directory_in_the_private_tmp() {
+    const PRIVATE: &str = "is in a private temporary directory of etcd.service";
+    let (host, _) = installed("ETCD_CONFIG_FILE=etcd.yml\nETCD_REQUIRE_TLS=false\nETCD_PKI_DIR=\n");
+    let check = || host.etcd(&["config", "check", "etcd.yml"], &[]);
+    host.write("etcd.yml", "name: a\n");
+    host.etcd(&["config", "set", "data-dir=/var/tmp/data"], &[]).assert(1, &[PRIVATE]);
+    check().assert(0, &[]);
+
+    host.write("etcd.yml", "data-dir: /var/tmp/data\nwal-dir: /tmp/wal\n");
+    check().assert(1, &["the data directory /var/tmp/data is", "the WAL directory /tmp/wal is"]);
+    for cure in ["PrivateTmp=false", "BindPaths=/var/tmp/data -/srv/wal:/tmp/wal:norbind"] {
+        host.write("etcd.service.d/override.conf", format!("[Service]\n{cure}\n"));
+        check().assert(0, &[]);
+    }
+    host.write("etcd.service.d/override.conf", "");
+    host.etcd(&["config", "set", "wal-dir=/srv/wal"], &[]).assert(0, &[]);
+}
+
+#[test]
 fn plaintext_under_the_unit_names_the_variable_that_allows_it() {
     let old = "ETCD_LISTEN_CLIENT_URLS=http://localhost:2379\nETCD_ADVERTISE_CLIENT_URLS=http://localhost:2379\n";
     let (host, _) = installed(old);
@@ -73,6 +94,29 @@ fn plaintext_under_the_unit_names_the_variable_that_allows_it() {
         host.etcd(&["config", "show"], &[]).value("listen-peer-urls"),
         "http://localhost:2380"
     );
+}
+
+#[test]
+fn one_plaintext_url_costs_no_other_port_its_tls() {
+    let assert_has_tls = |host: &Host, folder: &str| {
+        let shown = host.etcd(&["config", "show"], &[]);
+        assert_eq!(shown.value("cert-file"), format!("{folder}/pki/server.crt"));
+        assert_eq!(shown.value("peer-cert-file"), format!("{folder}/pki/peer.crt"));
+        assert_eq!(shown.value("client-cert-auth"), "true");
+    };
+    let (host, folder) = installed("ETCD_LISTEN_METRICS_URLS=http://127.0.0.1:2381\n");
+    assert_has_tls(&host, &folder);
+    for setting in [
+        "ETCD_LISTEN_METRICS_URLS=http://0.0.0.0:2381\n",
+        "ETCD_LISTEN_CLIENT_URLS=https://localhost:2379,http://127.0.0.1:4001\n\
+         ETCD_ADVERTISE_CLIENT_URLS=https://localhost:2379\n",
+    ] {
+        let (host, folder) = installed(setting);
+        let refused = host.etcd(&["config", "show"], &[]);
+        refused.assert(1, &["run `etcd config set require-tls=false`)", "anyone who can reach"]);
+        host.etcd(&["config", "set", "require-tls=false"], &[]).assert(0, &[]);
+        assert_has_tls(&host, &folder);
+    }
 }
 
 #[test]
