@@ -62,6 +62,7 @@ pub(super) async fn run(
         match start(config, first, inherited, &supervisor).await {
             Ok(running) => {
                 notifier.ready("serving as a proxy");
+                notifier.keep_pinging(&supervisor);
                 running.follow(config.proxying.refresh_interval.max(RETRY_INTERVAL)).await
             }
             Err(error) => error,

@@ -16,6 +16,8 @@ use std::time::Duration;
 
 use sd_notify::NotifyState;
 
+use crate::tasks::{Stage, Supervisor};
+
 /// Timeout for sending a notification of a state change to systemd.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Periodic systemd notifications are dropped while this many are queued.
@@ -128,6 +130,20 @@ impl Notifier {
     /// Resets the watchdog timer.
     pub fn ping(&self) {
         self.enqueue_periodic(vec![NotifyState::Watchdog], None);
+    }
+
+    /// Pings the watchdog until the last shutdown stage, for a process that has nothing to check but
+    /// that its tasks run.
+    pub fn keep_pinging(&self, supervisor: &Supervisor) {
+        let Some(interval) = self.watchdog_interval() else { return };
+        let notifier = self.clone();
+        supervisor.spawn_until_stop("watchdog", Stage::Storage, async move {
+            loop {
+                notifier.ping();
+                // Twice as often as is due, so that one late wake-up does no harm.
+                tokio::time::sleep(interval / 2).await;
+            }
+        });
     }
 
     /// Blocks until the queued messages are sent, for at most `FLUSH_TIMEOUT`.

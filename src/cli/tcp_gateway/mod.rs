@@ -108,9 +108,11 @@ async fn serve(values: &Values) -> Result<(), String> {
     let addresses: Vec<&str> = endpoints.iter().map(|remote| remote.address.as_str()).collect();
     let address = listener.local_addr().map(|address| address.to_string()).unwrap_or_default();
     tracing::info!(address, endpoints = ?addresses, "ready to proxy client requests");
-    Notifier::from_env().ready("forwarding connections");
-    let remotes = Arc::new(Remotes::new(endpoints));
     let supervisor = Supervisor::new();
+    let notifier = Notifier::from_env();
+    notifier.ready("forwarding connections");
+    notifier.keep_pinging(&supervisor);
+    let remotes = Arc::new(Remotes::new(endpoints));
     let retested = Arc::clone(&remotes).retest(values.get(&RETRY_DELAY));
     supervisor.spawn("retest endpoints", Stage::Maintenance, retested);
     loop {

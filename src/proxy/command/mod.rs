@@ -128,6 +128,7 @@ async fn serve(parsed: &Parsed, log: &LogHandle) -> Result<Signal, String> {
     tracing::info!(address, "started gRPC proxy");
     let notifier = Notifier::from_env();
     notifier.ready("forwarding requests");
+    notifier.keep_pinging(&supervisor);
     let ended = loop {
         tokio::select! {
             signal = signals.next() => match signal {

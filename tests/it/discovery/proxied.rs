@@ -5,6 +5,7 @@ use serde_json::json;
 use super::members::{Starting, members, serving};
 use crate::support::cluster::address;
 use crate::support::http::{Lines, post, request, send_form};
+use crate::support::manager::Manager;
 use crate::support::process::Process;
 use crate::support::reference;
 use crate::support::server::{Kind, Server};
@@ -30,8 +31,11 @@ async fn beyond(kind: &Kind) {
     let mut running = all.each_mut().map(Starting::start);
     running.iter_mut().for_each(serving);
     let mut late = Starting::new(&Kind::Ours, "c", &flags);
+    let manager = Manager::new();
+    late.command.env("NOTIFY_SOCKET", manager.path()).env("WATCHDOG_USEC", "400000");
     let mut proxy = late.start();
     serving(&mut proxy);
+    manager.wait_for_pings();
     assert!(proxy.output().join("\n").contains("falling back to proxy"));
     // The proxy restarts without the discovery service.
     drop(service);
@@ -148,4 +152,26 @@ async fn a_proxy_goes_where_the_members_go() {
     let mut session = Session::connect(&proxy.client).await;
     within("a put", session.kv.put(put_request("a", "b"))).await.unwrap();
     assert_eq!(value(&moved, "a").await, "b");
+}
+
+#[test]
+fn the_metrics_port_of_a_proxy_does_not_lead_to_the_keys() {
+    let mut member = Starting::new(&Kind::Ours, "a", &["--enable-v2".to_owned()]);
+    let mut running = member.start();
+    serving(&mut running);
+    let metrics = address::reserve().to_string();
+    let flags = [
+        "--proxy=on".to_owned(),
+        format!("--initial-cluster=a={}", member.peer),
+        format!("--listen-metrics-urls=http://{metrics}"),
+    ];
+    let mut starting = Starting::new(&Kind::Ours, "proxy", &flags);
+    let mut proxy = starting.start();
+    serving(&mut proxy);
+    let reads = |address: &str| {
+        let v3 = post(address, "/v3/kv/range", &[], r#"{"key":"aw=="}"#);
+        [v3.status, request(address, "GET", "/v2/keys").status]
+    };
+    assert_eq!([reads(host_of(&starting)), reads(&metrics)], [[200; 2], [404; 2]]);
+    assert_eq!(["/health", "/metrics"].map(|path| request(&metrics, "GET", path).status), [200; 2]);
 }

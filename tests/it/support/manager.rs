@@ -70,6 +70,13 @@ impl Manager {
         self.wait_for_with_earlier(wanted).0
     }
 
+    /// Waits for readiness, and for enough watchdog pings to show that they repeat.
+    pub(crate) fn wait_for_pings(&self) {
+        for wanted in ["READY=1", "WATCHDOG=1", "WATCHDOG=1"] {
+            self.wait_for(wanted);
+        }
+    }
+
     /// Whether a new line that starts with `wanted` arrives within `time`.
     pub(crate) fn receives_within(&self, time: Duration, wanted: &str) -> bool {
         while self.received.try_recv().is_ok() {}

@@ -11,6 +11,7 @@ use std::process::Command;
 
 use etcd::certs::Purpose;
 
+use crate::support::cluster::{Cluster, Plan, address};
 use crate::support::http;
 use crate::support::manager::Manager;
 use crate::support::own_network;
@@ -201,6 +202,28 @@ fn an_activated_socket_without_a_matching_url_is_refused() {
     );
     let wanted = format!("at {address}, passed by the service manager, matches no listen URL");
     assert!(text.contains(&wanted), "{text}");
+}
+
+/// `etcd.conf` or a drop-in can make `etcd.service` run any of these.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn proxies_and_the_gateway_ping_the_watchdog() {
+    let cluster = Cluster::start(Plan::of(1)).await;
+    let endpoint = cluster.members[0].client_address();
+    let members = cluster.entries([0]);
+    let [proxy, grpc_proxy, gateway] = [(); 3].map(|()| address::reserve());
+    for line in [
+        format!("--proxy=on --initial-cluster={members} --listen-client-urls=http://{proxy}"),
+        format!("grpc-proxy start --endpoints={endpoint} --listen-addr={grpc_proxy}"),
+        format!("gateway start --endpoints={endpoint} --listen-addr={gateway}"),
+    ] {
+        let manager = Manager::new();
+        let home = tempfile::tempdir().unwrap();
+        let mut command = Kind::Ours.command("etcd");
+        command.current_dir(home.path()).args(line.split(' '));
+        command.env("NOTIFY_SOCKET", manager.path()).env("WATCHDOG_USEC", "400000");
+        let _running = Process::start(&mut command);
+        manager.wait_for_pings();
+    }
 }
 
 #[test]
