@@ -268,7 +268,7 @@ subjects:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: etcd-label-b8f82902
+  name: etcd-label-01a32040
   labels:
     app.kubernetes.io/instance: etcd
     app.kubernetes.io/name: etcd-label
