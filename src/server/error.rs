@@ -91,9 +91,10 @@ pub enum ServerError {
     /// The default data directory is empty, and the data of a member lies near it.
     #[error(
         "{old} holds the data of a member, and starting in {new} would create an empty store \
-         instead: to keep the data, start the member with its previous unit, or with its previous \
-         name and URLs and --data-dir {old}, or ETCD_DATA_DIR={old}; to start with an empty \
-         store, specify the directory explicitly: --data-dir {new}, or ETCD_DATA_DIR={new}",
+         instead: to keep the data, start the member with its previous unit, or with --data-dir \
+         {old} (ETCD_DATA_DIR={old}) and its previous name, URLs and TLS settings, without which \
+         its clients and peers are locked out; to start with an empty store, specify the \
+         directory explicitly: --data-dir {new}, or ETCD_DATA_DIR={new}",
         old = old.display(), new = new.display()
     )]
     Beside {

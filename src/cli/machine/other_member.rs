@@ -10,7 +10,7 @@ use etcd_base::types::shell::{shell_path, shell_word};
 use etcd_base::types::url::Url;
 use etcd_cluster::startup::awaited_recovery_file;
 use etcd_config::{Config, MemberData};
-use etcd_installation::{Advice, Installation};
+use etcd_installation::Installation;
 use etcd_pki::certs::Layout;
 use etcd_storage::datadir::may_hold_data;
 
@@ -108,13 +108,11 @@ impl Setup<'_> {
             }
         };
         let keep = match other {
-            Other::Data { dir } => format!(
-                "start the member as before, or give this machine's settings the member's name \
-                 and URLs, and {}",
-                Advice::Set { name: "data-dir", value: dir.display().to_string() }
-                    .instruction(&machine.installation)
-            ),
-            _ => "keep running the member with its present settings".to_owned(),
+            Other::Data { .. } => {
+                "start the member with its previous unit, or with all of its previous settings: \
+                 without its name, URLs and TLS settings, its clients and peers are locked out"
+            }
+            _ => "keep running the member with its present settings",
         };
         let stop = match other {
             Other::Unit { name, .. } => {

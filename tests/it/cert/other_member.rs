@@ -77,7 +77,7 @@ mv data /var/lib/etcd/default
 all_refuse 'whose data is in /var/lib/etcd/default'
 refuses '`etcd cert init`' etcd init
 says '`--data-dir /var/lib/etcd/new1`'
-says '`etcd config set data-dir=/var/lib/etcd/default && systemctl restart etcd`'
+says 'with its previous unit, or with all of its previous settings'
 etcd cert init
 (serve service) > said 2>&1 && exit 1
 says '/var/lib/etcd/default holds the data of a member'
