@@ -69,7 +69,8 @@ impl Editor<'_> {
         }
         if launch.variable(&variable_name(name)).is_some_and(|text| !text.is_empty()) {
             self.variable(unit()?, change)?;
-            if value.is_some() {
+            // Both the unit and `etcd init` require TLS, and a variable may not weaken the file.
+            if value.is_some() && !(name == "require-tls" && self.file_has(name)?) {
                 return Ok(());
             }
         }
@@ -77,12 +78,16 @@ impl Editor<'_> {
             // The package's operators keep their settings in its environment file.
             let prefers_variable =
                 installation.is_packaged() && self.environment_file(unit()?).is_some();
-            let has_key = YamlLines::of(&self.read(&file)?).find(name).is_some();
-            if has_key || (value.is_some() && !prefers_variable) {
+            if self.file_has(name)? || (value.is_some() && !prefers_variable) {
                 return self.rewrite(&file, Syntax::Yaml, name, |text| with_key(text, change));
             }
         }
         if value.is_some() { self.variable(unit()?, change) } else { Ok(()) }
+    }
+
+    fn file_has(&self, name: &str) -> Result<bool, EditError> {
+        let Some(file) = self.installation.launch.file() else { return Ok(false) };
+        Ok(YamlLines::of(&self.read(&PathBuf::from(file))?).find(name).is_some())
     }
 
     fn flag(

@@ -112,9 +112,11 @@ fn one_plaintext_url_costs_no_other_port_its_tls() {
          ETCD_ADVERTISE_CLIENT_URLS=https://localhost:2379\n",
     ] {
         let (host, folder) = installed(setting);
+        let file = host.write("etcd.conf.yml", "require-tls: true\n");
         let refused = host.etcd(&["config", "show"], &[]);
         refused.assert(1, &["run `etcd config set require-tls=false`)", "anyone who can reach"]);
         host.etcd(&["config", "set", "require-tls=false"], &[]).assert(0, &[]);
+        host.etcd(&["config", "check", &file], &[]).assert(0, &[]);
         assert_has_tls(&host, &folder);
     }
 }
