@@ -305,8 +305,8 @@ PeerTLSInfo:
 # Validity of generated certificates in years.
 #self-signed-cert-validity: 1
 
-# Refuse to start if a URL to listen on or to advertise is plaintext http. A metrics URL on
-# loopback is exempt.
+# Refuse to start if a URL to listen on or to advertise is plaintext http. A metrics URL on loopback
+# is exempt.
 #require-tls: false
 
 # Whether to accept private keys and a data directory that other users can read. If unset, etcd

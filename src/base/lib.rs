@@ -7,7 +7,7 @@
 //! | [`files`] | atomic replacement of files, change detection, and access as root |
 //! | [`tasks`] | supervised tasks, and fair turns between them |
 //! | [`telemetry`] | logs and metrics |
-//! | [`systemd`] | readiness, the watchdog and the private `/tmp` |
+//! | [`systemd`] | readiness and the watchdog |
 //! | [`memory`] | how much memory each cache and budget can have |
 //! | [`open_file_limit`] | how many connections the process can have |
 //! | [`failpoint`] | where tests let a process die |

@@ -34,7 +34,6 @@ mod help;
 mod invisible;
 #[doc(hidden)]
 pub mod key_sources;
-mod lasting;
 mod load;
 mod member_file;
 mod nearby;
@@ -79,8 +78,6 @@ pub use settings::tls::{Tls, TlsLimits, TlsVersion};
 pub use env::misspelt_protections;
 #[doc(hidden)]
 pub use flags::{server_flags, split_server_flags};
-#[doc(hidden)]
-pub use lasting::links_in;
 #[doc(hidden)]
 pub use load::Launch;
 #[doc(hidden)]

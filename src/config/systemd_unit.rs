@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 
 use super::environment_file::{self, is_comment, with_unix_line_ends};
 use super::load::Launch;
-use crate::{Config, ProxyMode};
 use etcd_base::types::go_formats::io_error;
 use etcd_base::types::phrase::Phrase;
 
@@ -138,26 +137,20 @@ impl Service {
         Ok((launch, settings))
     }
 
-    /// Why the unit would refuse to start with `config`, for each file in its private `/tmp`.
-    /// Relative paths start at `directory`.
-    pub fn private_tmp_errors(&self, config: &Config, directory: &Path) -> Vec<String> {
+    /// The destinations of `BindPaths=`; `None` unless the unit has a private `/tmp`.
+    pub fn bound_beside_private_tmp(&self) -> Option<Vec<PathBuf>> {
         let directives = self.directives().unwrap_or_default();
         let is_on = |it: &Directive| {
             let on = ["1", "yes", "y", "true", "t", "on", "disconnected"];
             on.iter().any(|word| it.value.eq_ignore_ascii_case(word))
         };
-        let is_proxy = config.proxying.mode != ProxyMode::Off;
-        if is_proxy || !list(&directives, "PrivateTmp").pop().is_some_and(is_on) {
-            return Vec::new();
-        }
+        list(&directives, "PrivateTmp").pop().filter(|it| is_on(it))?;
         // Each is SOURCE[:DESTINATION[:OPTIONS]].
         let binds = list(&directives, "BindPaths").into_iter().flat_map(|it| words(&it.value));
-        let bound: Vec<PathBuf> = binds
-            .filter_map(|bind| Some(bind.trim_start_matches('-').split(':').take(2).last()?.into()))
-            .collect();
-        let unit = self.unit.file_name().unwrap_or_default().to_string_lossy();
-        let files = config.lasting_files(directory);
-        files.iter().filter_map(|file| file.foresee(&unit, &bound).err()).collect()
+        let bound = binds.filter_map(|bind| {
+            Some(bind.trim_start_matches('-').split(':').take(2).last()?.into())
+        });
+        Some(bound.collect())
     }
 
     fn directives(&self) -> Result<Vec<Directive>, String> {

@@ -142,12 +142,6 @@ impl Installation {
         Ok(loaded)
     }
 
-    /// Why the member would refuse to start, for each of its files in the unit's private `/tmp`.
-    pub fn private_tmp_errors(&self) -> Vec<String> {
-        let Some(unit) = self.unit() else { return Vec::new() };
-        unit.service.private_tmp_errors(&self.launch.load_unchecked(), &self.launch.directory)
-    }
-
     /// Where a path of the member's settings leads.
     pub fn absolute(&self, path: &Path) -> PathBuf {
         let path = self.launch.directory.join(path);

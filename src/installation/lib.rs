@@ -6,6 +6,8 @@ mod cert_task;
 mod client_task;
 mod description;
 mod edit;
+mod lasting;
+mod private_tmp;
 mod process;
 mod selection;
 #[cfg(test)]
@@ -18,5 +20,7 @@ pub use cert_task::CertTask;
 pub use client_task::ClientTask;
 pub use description::{Certificates, Installation, Starter};
 pub use edit::{Change, Edit, EditError, Syntax};
+pub use lasting::{lasting_files, links_in};
+pub use private_tmp::Lasting;
 pub use process::server_processes;
 pub use yaml_lines::{YamlLines, yaml_string};

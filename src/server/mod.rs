@@ -34,11 +34,12 @@ use std::time::Duration;
 
 use etcd_base::memory::{self, Role};
 use etcd_base::open_file_limit;
-use etcd_base::systemd::{Lasting, Notifier};
+use etcd_base::systemd::Notifier;
 use etcd_base::tasks::{Signal, Signals, StallTimer, Supervisor};
 use etcd_base::telemetry::logging::{self, LogHandle};
 use etcd_base::telemetry::panic::{self, OnPanic};
 use etcd_config::{Config, Exit, Loaded};
+use etcd_installation::{Lasting, lasting_files};
 use etcd_net::transport::Inherited;
 use hint::Hints;
 
@@ -132,7 +133,7 @@ async fn serve(
     }
     let spare = inherited.try_clone().map_err(ServerError::Runtime)?;
     let starting = async {
-        let lasting = config.lasting_files("".as_ref());
+        let lasting = lasting_files(config, "".as_ref());
         lasting.iter().try_for_each(Lasting::check).map_err(ServerError::Failed)?;
         start::start(config, &supervisor, &notifier, inherited).await
     };

@@ -3,10 +3,10 @@
 
 use std::path::{Path, PathBuf};
 
-use super::Machine;
+use super::{Machine, systemctl};
 use crate::cert::context::{self, Context};
 use crate::cert::report::CommandError;
-use etcd_base::types::shell::{shell_path, shell_word};
+use etcd_base::types::shell::shell_path;
 use etcd_base::types::url::Url;
 use etcd_cluster::startup::awaited_recovery_file;
 use etcd_config::{Config, MemberData};
@@ -116,7 +116,7 @@ impl Setup<'_> {
         };
         let stop = match other {
             Other::Unit { name, .. } => {
-                format!("run `systemctl disable --now {}`, and ", shell_word(name))
+                format!("run `{}`, and ", systemctl::disable_command(name))
             }
             Other::Process { .. } => "stop that process, and ".to_owned(),
             Other::Data { .. } | Other::Unknown { .. } => String::new(),

@@ -9,6 +9,7 @@ use rustix::time::{ClockId, clock_gettime};
 use crate::cert::context::block_on;
 use crate::cert::report::CommandError;
 use etcd_base::types::phrase::Phrase;
+use etcd_base::types::shell::shell_word;
 use etcd_cluster::startup::{Inquiry, peer_credentials};
 use etcd_installation::Installation;
 
@@ -17,6 +18,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The test of sd_booted(3).
 pub(crate) fn is_booted() -> bool {
     Path::new("/run/systemd/system").is_dir()
+}
+
+/// The command that stops a unit of any name, and keeps it from starting at boot.
+pub(crate) fn disable_command(unit: &str) -> String {
+    format!("systemctl disable --now {}", shell_word(unit))
 }
 
 fn run(program: &str, words: &[&str]) -> Result<String, CommandError> {

@@ -12,7 +12,8 @@ use landlock::{
     RulesetCreatedAttr, RulesetStatus,
 };
 
-use etcd_config::{Config, Tls, links_in};
+use etcd_config::{Config, Tls};
+use etcd_installation::links_in;
 
 /// Applies the Landlock rules and describes them for the log. Fails on a kernel without ABI 2,
 /// since ABI 1 forbids the renames between directories that the WAL and fjall need.

@@ -119,7 +119,7 @@ serve service
 
 #[test]
 #[ignore = "needs real etcd"]
-fn no_empty_store_takes_the_place_of_a_converted_one() {
+fn no_empty_store_starts_beside_a_converted_one() {
     let script = r#"
 mkdir go; mv go-etcd go/etcd
 printf '[Service]\nEnvironment=ETCD_DATA_DIR=/var/lib/etcd/db2\nExecStart=/usr/bin/etcd $DAEMON_ARGS\n' \

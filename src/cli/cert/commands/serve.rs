@@ -10,7 +10,7 @@ use crate::cert::report::{CommandError, Report};
 use crate::command::Command;
 use etcd_audit::AuditLog;
 use etcd_base::args::{Flag, flags};
-use etcd_base::systemd::{Lasting, Notifier};
+use etcd_base::systemd::Notifier;
 use etcd_base::tasks::{Signal, Signals, Supervisor};
 use etcd_base::telemetry::logging;
 use etcd_base::telemetry::metrics::Registry;
@@ -18,7 +18,7 @@ use etcd_base::types::shell::shell_word;
 use etcd_base::types::url::Url;
 use etcd_cluster::renewal::TrustUpdater;
 use etcd_config::{Audit, AuditMode, AuditOutput};
-use etcd_installation::CertTask;
+use etcd_installation::{CertTask, Lasting};
 use etcd_pki::certs::Layout;
 use etcd_pki::issuer::{Addresses, Issuer, IssuerAddress, IssuerOptions, PORT};
 
@@ -128,7 +128,7 @@ fn check_lasts(audit_log: &Path) -> Result<(), String> {
         path: audit_log.to_owned(),
         is_file: true,
         setting: "--audit-log-output".to_owned(),
-        place: "/var/log/etcd-issuer",
+        safe_dir: "/var/log/etcd-issuer",
     };
     log.check()
 }

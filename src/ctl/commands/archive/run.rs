@@ -21,13 +21,13 @@ use crate::session::settings::SERVICE;
 use crate::session::{Environment, Session, block_on};
 use etcd_archive::agent::{Agent, Event, Monitor, Settings};
 use etcd_base::args::{Flag, Parsed, Values, flags};
-use etcd_base::systemd::Lasting;
 use etcd_base::tasks::{Signals, Stage, Stop, Supervisor};
 use etcd_base::telemetry::metrics::{self, Registry};
 use etcd_base::types::byte_size::byte_size as size;
 use etcd_base::types::url::Url;
 use etcd_cli::command::Command;
 use etcd_cli::command::failure::{ExitKind, Failure};
+use etcd_installation::Lasting;
 use etcd_net::transport::{self, BindOptions, ConnectionPool, Limits, Memory, Serving};
 
 flags! { FLAGS + [ARCHIVE, ENCRYPT_TO, KEEP_FOR, KEEP_SNAPSHOTS, SCRATCH_DIR, SERVICE];
@@ -116,7 +116,7 @@ fn check_lasts(values: &Values) -> Result<(), Failure> {
         path: dir.into(),
         is_file: false,
         setting: "ETCDCTL_ARCHIVE or --archive".to_owned(),
-        place: "/var/lib/etcd-archive",
+        safe_dir: "/var/lib/etcd-archive",
     };
     archive.check().map_err(Failure::bad_args)
 }

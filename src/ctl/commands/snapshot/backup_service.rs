@@ -9,10 +9,10 @@ use super::backup::{KEEP, MAX_DISK_PERCENT, PLAINTEXT, SETTINGS};
 use crate::session::Environment;
 use etcd_base::args::Values;
 use etcd_base::files::parent;
-use etcd_base::systemd::Lasting;
 use etcd_cli::command::failure::Failure;
 use etcd_cli::utl::encryption::ENCRYPT_TO;
 use etcd_config::{Policy, Service};
+use etcd_installation::Lasting;
 
 /// Sets the flags from the service's variables, and returns `BACKUP_DIR` if that is set.
 pub(super) fn apply_variables<'a>(
@@ -50,7 +50,7 @@ pub(super) fn check_lasts(dir: &Path) -> Result<(), Failure> {
         path: dir.to_owned(),
         is_file: false,
         setting: format!("BACKUP_DIR in {SETTINGS}"),
-        place: "/var/lib/etcd",
+        safe_dir: "/var/lib/etcd",
     };
     backups.check().map_err(|why| Failure::bad_args(format!("nothing was saved, because {why}")))
 }

@@ -6,9 +6,8 @@ use std::path::{Path, PathBuf};
 use super::{Args, CommandError, Config, Context, Report, config, context};
 use crate::cert::command::PKI_DIR;
 use crate::machine::new_cluster;
-use etcd_base::systemd::Lasting;
 use etcd_config::{ClusterState, Tls};
-use etcd_installation::{Advice, CertTask};
+use etcd_installation::{Advice, CertTask, Lasting, lasting_files};
 use etcd_pki::certs::{Layout, Lifetimes, Pki};
 
 pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
@@ -40,7 +39,7 @@ pub(crate) fn prepare(
         return Ok(());
     }
     // A CA in the unit's private /tmp would be a new one at every start.
-    let lasting = config.lasting_files(Path::new(""));
+    let lasting = lasting_files(config, Path::new(""));
     let of_dir = lasting.iter().find(|it| it.path == *dir);
     of_dir.map_or(Ok(()), Lasting::check).map_err(CommandError::Failed)?;
     let dir_name = layout.dir().display().to_string();

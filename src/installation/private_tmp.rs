@@ -18,7 +18,7 @@ pub struct Lasting {
     /// What the operator changes, such as `the setting data-dir`.
     pub setting: String,
     /// A directory for it in which the package's unit can write.
-    pub place: &'static str,
+    pub safe_dir: &'static str,
 }
 
 impl Lasting {
@@ -35,7 +35,7 @@ impl Lasting {
     }
 
     /// What [`Self::check`] will say in `unit`, which has `PrivateTmp=` and these `BindPaths=`.
-    pub fn foresee(&self, unit: &str, bound: &[PathBuf]) -> Result<(), String> {
+    pub(crate) fn foresee(&self, unit: &str, bound: &[PathBuf]) -> Result<(), String> {
         let target = resolve(&self.path);
         let is_below = |dir: &Path| target.starts_with(resolve(dir));
         let is_private = DIRECTORIES.iter().any(|dir| is_below(dir.as_ref()))
@@ -44,7 +44,7 @@ impl Lasting {
     }
 
     fn refusal(&self, target: &Path, unit: &str) -> String {
-        let Self { what, path, is_file, setting, place } = self;
+        let Self { what, path, is_file, setting, safe_dir } = self;
         let shown = target.display();
         let path = std::path::absolute(path).unwrap_or_else(|_| path.clone());
         let leads =
@@ -52,10 +52,10 @@ impl Lasting {
         let mut text = format!(
             "{what} {}{leads} is in a private temporary directory of {unit} (PrivateTmp), which \
              systemd creates empty at every start and deletes at every stop. Change {setting} to a \
-             path below {place}",
+             path below {safe_dir}",
             path.display()
         );
-        let dir = if *is_file { crate::files::parent(target) } else { target };
+        let dir = if *is_file { etcd_base::files::parent(target) } else { target };
         if DIRECTORIES.iter().any(|whole| dir == resolve(whole.as_ref())) {
             return text;
         }
@@ -209,8 +209,13 @@ mod tests {
     fn the_cure_never_gives_away_all_of_tmp() {
         let refusal = |path: &str| {
             let setting = "the setting".to_owned();
-            let log =
-                Lasting { what: "the log", path: path.into(), is_file: true, setting, place: "/a" };
+            let log = Lasting {
+                what: "the log",
+                path: path.into(),
+                is_file: true,
+                setting,
+                safe_dir: "/a",
+            };
             log.foresee("etcd.service", &[]).unwrap_err()
         };
         assert!(refusal("/tmp/my logs/audit.log").contains("BindPaths=\"/tmp/my logs\" "));
