@@ -115,7 +115,7 @@ fn plaintext_can_be_ruled_out() {
         .unwrap();
     let refused = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(1));
-    assert!(refused.contains("etcd init"), "{refused}");
+    assert!(refused.contains("`etcd cert init` creates them"), "{refused}");
     let certs = CertDir::ready();
     drop(certs.server_with(&["--require-tls"]));
 }
