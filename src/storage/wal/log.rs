@@ -1,6 +1,6 @@
 //! The WAL as callers see it: appended entries are readable at once, before they are written.
 //!
-//! Only unwritten entries are kept here. `consensus/raft/log_store.rs` caches recent entries in
+//! Only unwritten entries are kept here. `consensus/raft/log_store/mod.rs` caches recent entries in
 //! decoded form.
 
 use std::collections::VecDeque;

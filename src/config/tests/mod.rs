@@ -350,7 +350,7 @@ fn help_and_version_succeed_and_misuse_prints_the_usage() {
 
 #[test]
 fn the_sample_file_is_valid_and_shows_the_defaults() {
-    const SAMPLE: &str = include_str!("../../packaging/etcd.conf.yml");
+    const SAMPLE: &str = include_str!("../../../packaging/etcd.conf.yml");
     let sample = file(SAMPLE);
     let checked = check_file(sample.path().to_str().unwrap());
     assert_eq!((checked.errors, checked.warnings), (Vec::new(), Vec::new()));
