@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import random
 import re
 import time
 from collections.abc import Callable, Iterator
@@ -9,9 +10,10 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
+from client import ERRORS, Client, Json, tls_context
 from hosts import Failure, Host, eventually, require
 from setups import Settings, Setup
-from writes import Json, Writer
+from writer import Writer
 
 NUMBERS = itertools.count(1)
 
@@ -21,12 +23,14 @@ def quoted_commands(text: str) -> list[str]:
 
 
 class Cluster:
-    writer: Writer
-
     def __init__(self, work: Path, setup: type[Setup]) -> None:
         self.new_host = partial(Host, work, "package" if setup.is_packaged else "programs", next(NUMBERS))
         self.hosts = [self.new_host(number) for number in (1, 2, 3)]
         self.setup = setup(self.hosts)
+        self.writer = Writer()
+        # What the writer and the checks identify themselves with.
+        self.tls = None
+        self.headers: dict[str, str] = {}
         self.booted_at = time.monotonic()
         self.transcript: list[str] = []
         # The kinds of advice that the present scenario has met.
@@ -40,7 +44,9 @@ class Cluster:
             self.setup.bootstrap()
         else:
             self.setup.install_all()
-        self.writer = Writer(self.setup)
+        if self.setup.has_tls:
+            self.load_certificate()
+        self.writer.start(lambda _: self.connect(random.choice(self.hosts.copy())), 0.25, keeps_connection=False)
         if with_members:
             self.wait_until_whole()
 
@@ -56,10 +62,43 @@ class Cluster:
         host.destroy()
 
     def destroy(self) -> None:
-        if hasattr(self, "writer"):
-            self.writer.stopped.set()
+        self.writer.stopped.set()
         for host in self.hosts:
             host.destroy()
+
+    def load_certificate(self) -> None:
+        self.tls = tls_context(*map(self.hosts[0].path, self.setup.client_files))
+
+    def log_in(self, name: str, password: str) -> None:
+        with self.client(self.hosts[0], "a login") as client:
+            client.log_in(name, password)
+        self.headers = client.headers
+
+    def connect(self, host: Host) -> Client:
+        client = Client(host.address, self.tls, timeout=3)
+        client.headers = self.headers
+        return client
+
+    @contextmanager
+    def client(self, host: Host, purpose: str) -> Iterator[Client]:
+        try:
+            with self.connect(host) as client:
+                yield client
+        except ERRORS as error:
+            raise Failure(f"{host.name} does not serve {purpose}: {error!r}") from error
+
+    def call(self, host: Host, path: str, **request: object) -> Json:
+        with self.client(host, path) as client:
+            return client.call(path, **request)
+
+    def put(self, host: Host) -> None:
+        with self.client(host, "a write") as client:
+            self.writer.put(client)
+
+    def check_writes(self, host: Host) -> None:
+        with self.client(host, "a read") as client:
+            lost = self.writer.lost(client)
+        require(not lost, f"{host.name} lacks {len(lost)} of {len(self.writer.acknowledged)} acknowledged writes")
 
     def wait_until_whole(self, *hosts: Host) -> None:
         """These hosts, or else all, are the voters, and each takes writes and has all that were acknowledged."""
@@ -67,19 +106,19 @@ class Cluster:
 
         def check() -> None:
             for host in voters:
-                self.writer.put(host)
-                self.writer.check(host)
-                members = self.writer.call(host, "cluster/member/list")["members"]
+                self.put(host)
+                self.check_writes(host)
+                members = self.call(host, "cluster/member/list")["members"]
                 found = sorted((member.get("name", ""), member.get("isLearner", False)) for member in members)
                 require(found == [(each.name, False) for each in voters], f"{host.name} has the members {members}")
 
         eventually(check)
 
     def check_voter(self, host: Host) -> None:
-        require(not self.writer.call(host, "maintenance/status").get("isLearner"), f"{host.name} is a learner")
+        require(not self.call(host, "maintenance/status").get("isLearner"), f"{host.name} is a learner")
 
     def member_id(self, host: Host) -> int:
-        return int(eventually(lambda: self.writer.call(host, "maintenance/status"))["header"]["member_id"])
+        return int(eventually(lambda: self.call(host, "maintenance/status"))["header"]["member_id"])
 
     def remove(self, host: Host) -> None:
         command = f"etcdctl member remove {self.member_id(host):x}"
@@ -87,7 +126,7 @@ class Cluster:
 
     def raise_corruption(self, host: Host) -> None:
         alarm = {"action": "ACTIVATE", "alarm": "CORRUPT", "memberID": str(self.member_id(host))}
-        eventually(lambda: self.writer.call(host, "maintenance/alarm", **alarm))
+        eventually(lambda: self.call(host, "maintenance/alarm", **alarm))
 
     def restart(self, host: Host) -> None:
         self.setup.stop(host)

@@ -33,7 +33,7 @@ def first_machine(cluster: Cluster) -> None:
     setup.stop_issuer(db1)
     cluster.wait_for_summary(db2, "The issuer on db1 is down")
     with cluster.writer.paused:
-        eventually(lambda: cluster.writer.check(db2))
+        eventually(lambda: cluster.check_writes(db2))
         setup.stop(db1)
         cluster.wait_for_summary(db2, "The issuer on db1 is down")
         setup.stop(db3)
@@ -128,7 +128,7 @@ def refused_leave(cluster: Cluster) -> None:
     db1, _, db3 = cluster.hosts
     cluster.setup.stop(db3)
     command = cluster.refusal(db1, "etcd leave db2", "restart", "systemctl")
-    eventually(lambda: cluster.writer.put(db1))
+    eventually(lambda: cluster.put(db1))
     cluster.follow(db3, command)
     eventually(lambda: db1.run("etcd leave db2 --dry-run"))
 
@@ -180,6 +180,6 @@ def stolen_machine(cluster: Cluster) -> None:
     join = cluster.advised(db2, "issuer-waits", "join")
     cluster.wait_until_gone(db2, "issuer-down")
     cluster.resolve(db1, "ca-rotation", "rotate-cas")
-    cluster.writer.load_certificate(cluster.setup)
+    cluster.load_certificate()
     cluster.follow(db2, join.replace("TOKEN", token_in(cluster.follow(db1, create_token))))
     cluster.wait_until_gone(db1, "ca-exposed", "issuer-waits", "issuer-down")

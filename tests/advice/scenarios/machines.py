@@ -77,7 +77,7 @@ def open_access(cluster: Cluster) -> None:
     cluster.follow(db1, cluster.advised(db1, "no-authentication", "enable-authentication"), typed="secret\nsecret\n")
     db1.run("! etcdctl get key")
     db1.variables["ETCDCTL_USER"] = "root:secret"
-    eventually(lambda: cluster.writer.log_in("root", "secret"))
+    eventually(lambda: cluster.log_in("root", "secret"))
     cluster.wait_until_gone(db1, "no-authentication")
 
 
@@ -112,5 +112,5 @@ def plaintext(cluster: Cluster) -> None:
         setup.export_connection(host)
         setup.stop(host)
         setup.start(host)
-    cluster.writer.load_certificate(setup)
+    cluster.load_certificate()
     cluster.wait_until_gone(db1, "plaintext")

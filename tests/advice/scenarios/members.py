@@ -139,7 +139,7 @@ def lost_quorum(cluster: Cluster) -> None:
     db1, *others = cluster.hosts
     with cluster.writer.paused:
         cluster.wait_until_whole()
-        eventually(lambda: cluster.writer.check(db1))
+        eventually(lambda: cluster.check_writes(db1))
         for host in others:
             cluster.setup.stop(host)
     command = cluster.advised(db1, "no-quorum", "recover")
@@ -154,7 +154,7 @@ def lost_data(cluster: Cluster) -> None:
     """all members lose their data, and a snapshot is left"""
     db1 = cluster.hosts[0]
     with cluster.writer.paused:
-        eventually(lambda: cluster.writer.check(db1))
+        eventually(lambda: cluster.check_writes(db1))
         db1.run("etcdctl snapshot save /root/last.db")
         for host in cluster.hosts:
             cluster.setup.stop(host)
@@ -175,7 +175,7 @@ def ran_alone(cluster: Cluster) -> None:
         db3.end("alone")
         for host in cluster.hosts:
             setup.start(host)
-        eventually(lambda: cluster.writer.put(cluster.hosts[0]))
+        eventually(lambda: cluster.put(cluster.hosts[0]))
         command = cluster.advised(db3, "other-cluster", "rejoin")
         if not setup.has_unit:
             cluster.stop_as_advised(db3, cluster.advised(db3, "other-cluster", "stop", has_command=False))
