@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use crate::{Installation, YamlLines, yaml_string};
+use crate::{Installation, YamlLines, YamlValue};
 use etcd_config::UnitSettings;
 
 /// The flag name of a setting, and its new value. `None` restores the default.
@@ -87,7 +87,7 @@ impl Editor<'_> {
 
     fn file_has(&self, name: &str) -> Result<bool, EditError> {
         let Some(file) = self.installation.launch.file() else { return Ok(false) };
-        Ok(YamlLines::of(&self.read(&PathBuf::from(file))?).find(name).is_some())
+        Ok(YamlLines::of(&self.read(&PathBuf::from(file))?).has(name))
     }
 
     fn flag(
@@ -184,17 +184,16 @@ fn is_flag(word: &str, name: &str) -> bool {
 
 fn with_key(text: &str, (name, value): Change<'_>) -> Option<String> {
     let mut file = YamlLines::of(text);
-    // The Go etcd, to which the operator may return, takes no quotes around these.
     let is_bare = |value: &str| {
         value.parse::<bool>().is_ok()
             || value.parse::<i64>().is_ok_and(|it| it.to_string() == value)
     };
     match value {
-        Some(value) if is_bare(value) => file.set(name, &format!("{name}: {value}")),
-        Some(value) => file.set(name, &format!("{name}: {}", yaml_string(value))),
+        Some(value) if is_bare(value) => file.set(name, YamlValue::Bare(value)),
+        Some(value) => file.set(name, YamlValue::Quoted(value)),
         None => file.remove(name),
     }
-    Some(file.text()).filter(|text| etcd_config::yaml::parse(text).is_ok())
+    file.text().ok()
 }
 
 /// Replaces the lines that begin with `start` and `=`. `None` if such a line is continued.

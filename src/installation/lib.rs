@@ -23,4 +23,4 @@ pub use edit::{Change, Edit, EditError, Syntax};
 pub use lasting::{lasting_files, links_in};
 pub use private_tmp::Lasting;
 pub use process::server_processes;
-pub use yaml_lines::{YamlLines, yaml_string};
+pub use yaml_lines::{YamlLines, YamlValue};

@@ -34,7 +34,7 @@ use etcd_base::files::{Access, Replacement, parent, replace};
 use etcd_cluster::startup::stored_identity;
 use etcd_config::stack::Layer;
 use etcd_config::{Config, Launch, Loaded};
-use etcd_installation::{Advice, Certificates, Change, Installation};
+use etcd_installation::{Advice, Certificates, Change, Edit, Installation, Syntax};
 use etcd_pki::certs::{Action, Layout, Side, Step, read};
 use settings::{DATA_DIR, NEAR_QUOTA, STANDBY, Settings};
 
@@ -238,9 +238,9 @@ impl Machine {
         force: bool,
     ) -> Result<Vec<Step>, CommandError> {
         let files = self.edits(settings, command, force)?;
-        let steps = files.iter().map(|(path, text)| write_keeping_access(path, text));
+        let steps = files.iter().map(|edit| write_keeping_access(&edit.path, &edit.text));
         let steps = steps.collect::<Result<_, _>>()?;
-        if self.is_managed() && files.iter().any(|(path, _)| *path != self.file) {
+        if self.is_managed() && files.iter().any(|edit| edit.path != self.file) {
             systemctl::reload_units()?;
         }
         Ok(steps)
@@ -259,7 +259,7 @@ impl Machine {
         settings: &Settings,
         command: &str,
         force: bool,
-    ) -> Result<Vec<(PathBuf, String)>, CommandError> {
+    ) -> Result<Vec<Edit>, CommandError> {
         let changed = self.changed(settings)?;
         let config = self.config()?;
         if self.is_foreign {
@@ -281,15 +281,15 @@ impl Machine {
         let mut files = self.edits_in_place(settings, &overridden)?;
         let existing = read(&self.file)?.unwrap_or_default();
         let merged = settings.merge(&existing, &changed, &self.layout, tls, command);
-        if let Err(error) = etcd_config::yaml::parse(&merged) {
-            return Err(CommandError::Failed(format!(
+        let text = merged.map_err(|error| {
+            CommandError::Failed(format!(
                 "{} cannot be edited (line {}); reformat the file as block-style YAML, with one \
                  `key: value` per line",
                 self.file.display(),
                 error.line
-            )));
-        }
-        files.push((self.file.clone(), merged));
+            ))
+        })?;
+        files.push(Edit { path: self.file.clone(), syntax: Syntax::Yaml, text });
         Ok(files)
     }
 
@@ -298,20 +298,19 @@ impl Machine {
         &self,
         settings: &Settings,
         keys: &[&str],
-    ) -> Result<Vec<(PathBuf, String)>, CommandError> {
+    ) -> Result<Vec<Edit>, CommandError> {
         if keys.is_empty() {
             return Ok(Vec::new());
         }
         let changes: Vec<Change<'_>> = keys.iter().map(|key| (*key, settings.get(key))).collect();
-        let edits = self.installation.edits(&changes).map_err(|error| {
+        self.installation.edits(&changes).map_err(|error| {
             let flags =
                 changes.iter().map(|(key, it)| format!("--{key}={}", it.unwrap_or_default()));
             let flags = flags.collect::<Vec<_>>().join(" ");
             CommandError::Failed(format!(
                 "the member needs {flags}, but {error}. Then repeat the command"
             ))
-        })?;
-        Ok(edits.into_iter().map(|edit| (edit.path, edit.text)).collect())
+        })
     }
 
     /// How to start the member with its new settings: a command, or else an instruction.

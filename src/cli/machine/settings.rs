@@ -1,7 +1,6 @@
 //! The server's settings that `etcd cert init`, `etcd cert join` and `etcd rejoin` decide, and how
 //! they enter its configuration file without disturbing what the operator has written there.
 
-use std::fmt::Write as _;
 use std::net::{IpAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
@@ -9,9 +8,10 @@ use crate::cert::context;
 use crate::cert::report::CommandError;
 use etcd_base::types::url::{Scheme, Url};
 use etcd_config::policy::Item;
-use etcd_config::yaml::{self, Content};
+use etcd_config::yaml::{self, Content, YamlError};
 use etcd_config::{ClusterState, Config};
-use etcd_installation::{YamlLines, yaml_string};
+use etcd_installation::YamlLines;
+use etcd_installation::YamlValue::{Bare, Quoted, Section};
 use etcd_pki::certs::{Layout, Purpose, Side, read};
 
 /// The start of the first line of a configuration file that `etcd cert` has written to.
@@ -193,7 +193,7 @@ impl Settings {
         layout: &Layout,
         tls: impl Fn(Side, bool) -> bool,
         command: &str,
-    ) -> String {
+    ) -> Result<String, YamlError> {
         let mut file = YamlLines::of(text);
         if !text.starts_with(MARK) {
             file.prepend(format!(
@@ -201,21 +201,16 @@ impl Settings {
             ));
         }
         for (key, value) in &self.0 {
-            if changed.contains(key) || file.find(key).is_none() {
-                let value = if [NEAR_QUOTA, STANDBY, Item::Quota.name()].contains(key) {
-                    value.clone()
-                } else {
-                    yaml_string(value)
-                };
-                file.set(key, &format!("{key}: {value}"));
+            if changed.contains(key) || !file.has(key) {
+                let is_bare = [NEAR_QUOTA, STANDBY, Item::Quota.name()].contains(key);
+                file.set(key, if is_bare { Bare(value) } else { Quoted(value) });
             }
         }
-        let path = |path: &Path| yaml_string(&path.display().to_string());
-        if file.find("member-file").is_none() {
-            file.set("member-file", &format!("member-file: {}", path(&layout.member_file())));
+        if !file.has("member-file") {
+            file.set("member-file", Quoted(&layout.member_file().to_string_lossy()));
         }
         if text.is_empty() && !self.0.iter().any(|(_, value)| value.contains("http://")) {
-            file.set("require-tls", "require-tls: true");
+            file.set("require-tls", Bare("true"));
         }
         for (section, crl, purpose) in [
             ("client-transport-security", "ClientTLSInfo", Purpose::Server),
@@ -223,16 +218,21 @@ impl Settings {
         ] {
             let pair = layout.pair(purpose, "");
             let side = purpose.side();
-            if text.contains(&pair.certificate.display().to_string())
-                || !tls(side, file.find(section).is_some())
-            {
+            let certificate = pair.certificate.to_string_lossy();
+            if text.contains(&*certificate) || !tls(side, file.has(section)) {
                 continue;
             }
-            let mut block = format!("{section}:\n  cert-file: {}\n", path(&pair.certificate));
-            // Writing to a string cannot fail.
-            let _ = write!(block, "  key-file: {}\n  client-cert-auth: true\n", path(&pair.key));
-            file.set(section, &format!("{block}  trusted-ca-file: {}", path(&layout.ca(side))));
-            file.set(crl, &format!("{crl}:\n  CRLFile: {}", path(&layout.revocations(side))));
+            file.set(
+                section,
+                Section(&[
+                    ("cert-file", Quoted(&certificate)),
+                    ("key-file", Quoted(&pair.key.to_string_lossy())),
+                    ("client-cert-auth", Bare("true")),
+                    ("trusted-ca-file", Quoted(&layout.ca(side).to_string_lossy())),
+                ]),
+            );
+            let revocations = layout.revocations(side);
+            file.set(crl, Section(&[("CRLFile", Quoted(&revocations.to_string_lossy()))]));
         }
         file.text()
     }
@@ -303,15 +303,16 @@ mod tests {
     fn merging_changes_only_the_named_keys() {
         let layout = Layout::of(Path::new("/nowhere/pki"));
         let mut settings = Settings::of(&config("--name=a")).secured();
-        let first = settings.merge("", &[], &layout, |_, _| true, "join");
+        let first = settings.merge("", &[], &layout, |_, _| true, "join").unwrap();
         let own = "# mine\nlog-level: debug\n";
         let listed =
             "listen-peer-urls:\n- https://localhost:2380\n\n  # why\n- https://127.0.0.2:2380\n";
         let edited = first
             .replace("listen-peer-urls: 'https://localhost:2380'\n", &format!("{listed}{own}"));
-        assert_eq!(settings.merge(&edited, &[], &layout, |_, _| true, "join"), edited);
+        assert_eq!(settings.merge(&edited, &[], &layout, |_, _| true, "join").unwrap(), edited);
         settings.set("listen-peer-urls", "https://10.0.0.6:2380");
-        let merged = settings.merge(&edited, &["listen-peer-urls"], &layout, |_, _| true, "join");
+        let merged =
+            settings.merge(&edited, &["listen-peer-urls"], &layout, |_, _| true, "join").unwrap();
         assert_eq!(merged, edited.replace(listed, "listen-peer-urls: 'https://10.0.0.6:2380'\n"));
     }
 

@@ -71,9 +71,9 @@ pub(super) fn add_settings(
             plan.change(format!("renew {} to add {}", path.display(), hosts.join(", ")));
         }
     }
-    for (path, text) in machine.edits(settings, "init", force)? {
-        if read(&path)? != Some(text) {
-            plan.change(write(&path));
+    for edit in machine.edits(settings, "init", force)? {
+        if read(&edit.path)? != Some(edit.text) {
+            plan.change(write(&edit.path));
         }
     }
     if args.on(&NOW) {
