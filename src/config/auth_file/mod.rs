@@ -1,5 +1,7 @@
 //! Parses the file of `auth apply`: roles with their permissions, and users with their roles.
 
+mod changes;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -8,6 +10,8 @@ use crate::yaml::{self, Content, Node, YamlError};
 use etcd_base::types::range::{UNBOUNDED, prefix_end};
 use etcd_proto::authpb::Permission;
 use etcd_proto::authpb::permission::Type;
+
+pub use changes::{PermissionChanges, RoleChanges};
 
 const ROOT: &str = "root";
 /// The role that marks the users which a file has named. It has no permissions.
@@ -55,7 +59,7 @@ pub fn parse(text: &str) -> Result<AuthFile, YamlError> {
 }
 
 /// What identifies a permission within its role.
-pub fn keys(permission: &Permission) -> (Bytes, Bytes) {
+fn keys(permission: &Permission) -> (Bytes, Bytes) {
     (permission.key.clone(), permission.range_end.clone())
 }
 

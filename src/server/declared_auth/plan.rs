@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use etcd_config::auth_file::{AuthFile, MARK, keys};
+use etcd_config::auth_file::{AuthFile, MARK, PermissionChanges, RoleChanges};
 use etcd_proto::authpb::Permission;
 use etcd_proto::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest,
@@ -22,12 +22,11 @@ pub(super) struct Change {
     pub(super) text: String,
 }
 
-/// Grants precede revocations, so that access which both states allow is not interrupted.
 pub(super) fn changes(auth: &Auth, file: &AuthFile, passwords: &NewPasswords) -> Vec<Change> {
     let mut plan = Plan { auth, changes: Vec::new() };
     // Later, these users would briefly get what the file adds to their roles.
-    for name in auth.users().filter(|name| *name != ROOT && !file.users.contains_key(*name)) {
-        if auth.user(name).is_some_and(|user| user.roles.iter().any(|role| role == MARK)) {
+    for name in auth.users() {
+        if auth.user(name).is_some_and(|user| file.drops(name, &user.roles)) {
             plan.delete_user(name);
         }
     }
@@ -41,7 +40,9 @@ pub(super) fn changes(auth: &Auth, file: &AuthFile, passwords: &NewPasswords) ->
         plan.set_roles(name, held, roles);
     }
     let held = plan.set_user(ROOT, passwords.get(ROOT));
-    plan.grant_role(ROOT, held, ROOT);
+    if !held.iter().any(|role| role == ROOT) {
+        plan.grant_role(ROOT, ROOT);
+    }
     if !auth.is_enabled() {
         plan.push(Op::AuthEnable(AuthEnableRequest {}), "enable authentication".to_owned());
     }
@@ -67,21 +68,15 @@ impl<'a> Plan<'a> {
 
     fn set_role(&mut self, role: &str, wanted: &[Permission]) {
         self.add_role(role);
-        let held = self.auth.role(role).into_iter().flat_map(|role| &role.key_permission);
-        let mut surplus: BTreeMap<_, _> = held.map(|one| (keys(one), one.perm_type)).collect();
-        for one in wanted {
-            // A grant replaces the permission for the same keys.
-            if surplus.remove(&keys(one)) != Some(one.perm_type) {
-                let text =
-                    format!("give the role {role} a permission at {}", one.key.escape_ascii());
-                let request = AuthRoleGrantPermissionRequest {
-                    name: role.to_owned(),
-                    perm: Some(one.clone()),
-                };
-                self.push(Op::RoleGrantPermission(request), text);
-            }
+        let held = self.auth.role(role).map_or(&[][..], |role| &role.key_permission);
+        let changes = PermissionChanges::between(held, wanted);
+        for one in changes.grants {
+            let text = format!("give the role {role} a permission at {}", one.key.escape_ascii());
+            let request =
+                AuthRoleGrantPermissionRequest { name: role.to_owned(), perm: Some(one.clone()) };
+            self.push(Op::RoleGrantPermission(request), text);
         }
-        for (key, range_end) in surplus.into_keys() {
+        for (key, range_end) in changes.revocations {
             let text =
                 format!("revoke the permission of the role {role} at {}", key.escape_ascii());
             let request = AuthRoleRevokePermissionRequest { role: role.to_owned(), key, range_end };
@@ -121,20 +116,19 @@ impl<'a> Plan<'a> {
         &[]
     }
 
-    fn grant_role(&mut self, name: &str, held: &[String], role: &str) {
-        if !held.iter().any(|one| one == role) {
-            let request = AuthUserGrantRoleRequest { user: name.to_owned(), role: role.to_owned() };
-            self.push(Op::UserGrantRole(request), format!("give {name} the role {role}"));
-        }
+    fn grant_role(&mut self, name: &str, role: &str) {
+        let request = AuthUserGrantRoleRequest { user: name.to_owned(), role: role.to_owned() };
+        self.push(Op::UserGrantRole(request), format!("give {name} the role {role}"));
     }
 
     fn set_roles(&mut self, name: &str, held: &[String], wanted: &BTreeSet<String>) {
-        self.grant_role(name, held, MARK);
-        for role in wanted {
-            self.grant_role(name, held, role);
+        let changes = RoleChanges::between(held, wanted);
+        for role in changes.grants {
+            self.grant_role(name, role);
         }
-        for role in held.iter().filter(|role| *role != MARK && !wanted.contains(*role)) {
-            let request = AuthUserRevokeRoleRequest { name: name.to_owned(), role: role.clone() };
+        for role in changes.revocations {
+            let request =
+                AuthUserRevokeRoleRequest { name: name.to_owned(), role: role.to_owned() };
             self.push(Op::UserRevokeRole(request), format!("revoke the role {role} of {name}"));
         }
     }

@@ -6,11 +6,12 @@ use crate::session::Session;
 use etcd_base::args::password::stripped;
 use etcd_cli::command::failure::Failure;
 use etcd_cli::command::output::show;
-use etcd_proto::authpb::UserAddOptions;
+use etcd_config::auth_file::PermissionChanges;
+use etcd_proto::authpb::{Permission, UserAddOptions};
 use etcd_proto::etcdserverpb::{
-    AuthRoleAddRequest, AuthRoleListRequest, AuthStatusRequest, AuthUserAddRequest,
-    AuthUserDeleteRequest, AuthUserGetRequest, AuthUserGrantRoleRequest, AuthUserListRequest,
-    AuthUserRevokeRoleRequest,
+    AuthRoleAddRequest, AuthRoleGetRequest, AuthRoleListRequest, AuthStatusRequest,
+    AuthUserAddRequest, AuthUserDeleteRequest, AuthUserGetRequest, AuthUserGrantRoleRequest,
+    AuthUserListRequest, AuthUserRevokeRoleRequest,
 };
 
 pub(super) struct Accounts {
@@ -41,6 +42,17 @@ impl Accounts {
     pub(super) fn holds(&self, user: &str, role: &str) -> bool {
         self.roles_of(user).iter().any(|held| held == role)
     }
+}
+
+/// Reads the permissions that an existing role has now, and compares them with `wanted`.
+pub(super) async fn permission_changes<'a>(
+    session: &Session,
+    role: &str,
+    wanted: &'a [Permission],
+) -> Result<PermissionChanges<'a>, Failure> {
+    let request = AuthRoleGetRequest { role: role.to_owned() };
+    let held = session.request(session.client.auth().role_get(request)).await?.perm;
+    Ok(PermissionChanges::between(&held, wanted))
 }
 
 pub(super) async fn add_role(session: &Session, role: &str) -> Result<(), Failure> {

@@ -1,12 +1,14 @@
 //! `auth apply`: makes users and roles match a file, and enables authentication.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use futures::{StreamExt, stream};
 
-use super::accounts::{Accounts, add_role, add_user, delete_user, grant_role, report, revoke_role};
+use super::accounts::{
+    Accounts, add_role, add_user, delete_user, grant_role, permission_changes, report, revoke_role,
+};
 use super::needs::{self, Need};
 use super::passwords::{self, Passwords};
 use super::plan::Task;
@@ -18,11 +20,9 @@ use etcd_base::types::go_formats::io_error;
 use etcd_cli::command::Command;
 use etcd_cli::command::failure::{ExitKind, Failure};
 use etcd_cli::guard::{ACCEPT_LOSS, Consent, DRY_RUN, Decision, YES};
-use etcd_config::auth_file::{self, AuthFile, MARK, keys};
+use etcd_config::auth_file::{self, AuthFile, MARK, RoleChanges};
 use etcd_proto::authpb::Permission;
-use etcd_proto::etcdserverpb::{
-    AuthRoleGetRequest, AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest,
-};
+use etcd_proto::etcdserverpb::{AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest};
 
 const PASSWORD_DIR: Flag<String> = Flag::new(
     "password-dir",
@@ -139,28 +139,22 @@ async fn demote(session: &Session, task: &Task) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Grants before it revokes, so that access which both states allow is never interrupted.
 async fn set_permissions(
     session: &Session,
     role: &str,
     wanted: &[Permission],
 ) -> Result<(), Failure> {
-    let mut auth = session.client.auth();
-    let request = AuthRoleGetRequest { role: role.to_owned() };
-    let held = session.request(auth.role_get(request)).await?.perm;
-    let mut surplus: BTreeMap<_, _> = held.iter().map(|one| (keys(one), one.perm_type)).collect();
-    // A grant replaces the permission for the same keys.
-    let mut missing: BTreeMap<_, _> = wanted.iter().map(|one| (keys(one), one)).collect();
-    missing.retain(|keys, one| surplus.remove(keys) != Some(one.perm_type));
-    let is_changed = !missing.is_empty() || !surplus.is_empty();
+    let mut changes = permission_changes(session, role, wanted).await?;
+    let is_changed = !changes.is_empty();
     // The server keeps permissions sorted, and changes at their end cost it least.
-    pipeline(missing.into_values(), async |one| {
+    changes.grants.sort_by_key(|&one| (&one.key, &one.range_end));
+    pipeline(changes.grants.into_iter(), async |one| {
         let request =
             AuthRoleGrantPermissionRequest { name: role.to_owned(), perm: Some(one.clone()) };
         session.request(session.client.auth().role_grant_permission(request)).await.map(drop)
     })
     .await?;
-    pipeline(surplus.into_keys().rev(), async |(key, range_end)| {
+    pipeline(changes.revocations.into_iter().rev(), async |(key, range_end)| {
         let request = AuthRoleRevokePermissionRequest { role: role.to_owned(), key, range_end };
         session.request(session.client.auth().role_revoke_permission(request)).await.map(drop)
     })
@@ -189,7 +183,6 @@ async fn pipeline<T: Clone>(
     Ok(())
 }
 
-/// Grants the mark first, so that an interrupted run leaves no unmarked user with permissions.
 /// Leaves the role root to [`demote`].
 pub(super) async fn set_roles(
     session: &Session,
@@ -197,12 +190,11 @@ pub(super) async fn set_roles(
     held: &[String],
     wanted: &BTreeSet<String>,
 ) -> Result<(), Failure> {
-    let all = [MARK].into_iter().chain(wanted.iter().map(String::as_str));
-    for role in all.filter(|role| !held.iter().any(|one| one == role)) {
+    let changes = RoleChanges::between(held, wanted);
+    for role in changes.grants {
         grant_role(session, user, role).await?;
     }
-    for role in held.iter().filter(|role| *role != MARK && *role != ROOT && !wanted.contains(*role))
-    {
+    for role in changes.revocations.into_iter().filter(|role| *role != ROOT) {
         revoke_role(session, user, role).await?;
     }
     Ok(())

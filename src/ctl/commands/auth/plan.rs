@@ -1,17 +1,15 @@
 //! What `auth apply` would change, and whose access that would cost.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::ROOT;
-use super::accounts::Accounts;
+use super::accounts::{Accounts, permission_changes};
 use super::needs::{self, Need};
 use super::passwords::Passwords;
 use crate::session::Session;
 use etcd_cli::command::failure::{ExitKind, Failure};
 use etcd_cli::guard::{Harm, Plan};
-use etcd_config::auth_file::{AuthFile, MARK, keys};
-use etcd_proto::authpb::Permission;
-use etcd_proto::etcdserverpb::AuthRoleGetRequest;
+use etcd_config::auth_file::{AuthFile, RoleChanges};
 
 pub(super) struct Task {
     pub(super) before: Accounts,
@@ -34,9 +32,7 @@ impl Task {
 
     pub(super) fn deleted(&self) -> impl Iterator<Item = &str> {
         self.before.users.keys().map(String::as_str).filter(|user| {
-            *user != ROOT
-                && self.before.holds(user, MARK)
-                && !self.wanted.users.contains_key(*user)
+            self.wanted.drops(user, self.before.roles_of(user))
                 && self.kept().all(|need| need.user != *user)
         })
     }
@@ -64,7 +60,7 @@ impl Task {
         for (role, wanted) in &self.wanted.roles {
             if !self.before.roles.contains(role) {
                 plan.change(format!("add the role {role}"));
-            } else if !has_permissions(session, role, wanted).await? {
+            } else if !permission_changes(session, role, wanted).await?.is_empty() {
                 plan.change(format!("change the permissions of the role {role}"));
             }
         }
@@ -90,11 +86,10 @@ impl Task {
 
     fn list_user_changes(&self, plan: &mut Plan) {
         for (user, wanted) in &self.wanted.users {
-            let held = self.before.roles_of(user).iter().filter(|role| *role != MARK);
             let roles = Vec::from_iter(wanted.iter().map(String::as_str)).join(", ");
             if !self.before.users.contains_key(user) {
                 plan.change(format!("add the user {user} with the roles [{roles}]"));
-            } else if !held.eq(wanted) {
+            } else if RoleChanges::between(self.before.roles_of(user), wanted).affect_access() {
                 plan.change(format!("set the roles of the user {user} to [{roles}]"));
             }
         }
@@ -114,16 +109,4 @@ impl Task {
             plan.change("enable authentication");
         }
     }
-}
-
-async fn has_permissions(
-    session: &Session,
-    role: &str,
-    wanted: &[Permission],
-) -> Result<bool, Failure> {
-    let request = AuthRoleGetRequest { role: role.to_owned() };
-    let held = session.request(session.client.auth().role_get(request)).await?.perm;
-    let by_keys =
-        |all: &[Permission]| BTreeMap::from_iter(all.iter().map(|one| (keys(one), one.perm_type)));
-    Ok(by_keys(&held) == by_keys(wanted))
 }
