@@ -2,6 +2,7 @@
 
 #[cfg(test)]
 mod manual;
+mod page;
 mod process;
 mod refreshed;
 mod text;
@@ -16,6 +17,7 @@ use prometheus::core::Collector;
 pub use prometheus::{Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 use prometheus::{HistogramOpts, Opts};
 
+pub use page::{Metrics, Sample};
 pub use process::{Process, process};
 pub use timed::Timed;
 

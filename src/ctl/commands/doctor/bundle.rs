@@ -4,10 +4,10 @@
 use serde_json::{Value, json};
 
 use super::members::version;
-use super::metrics::Sample;
 use super::report::Report;
 use super::service::LocalService;
 use super::survey::{Probe, Survey};
+use etcd_base::telemetry::metrics::Sample;
 use etcd_base::types::clock::{rfc3339, unix_time};
 use etcd_base::types::version::{OURS, commit};
 use etcd_config::Provenance;

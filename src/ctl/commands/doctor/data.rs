@@ -1,9 +1,9 @@
 //! Whether all members were compared, and whether they hold the same data.
 
 use super::members::replace;
-use super::metrics::Metrics;
 use super::report::Report;
 use super::survey::{Probe, Seen, Survey, name_of};
+use etcd_base::telemetry::metrics::Metrics;
 use etcd_cli::checklist::{Finding, Severity};
 use etcd_installation::{Advice, ClientTask, Installation};
 use etcd_proto::etcdserverpb::StatusResponse;

@@ -85,8 +85,8 @@ impl LastBackup {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::doctor::metrics::Metrics;
     use crate::commands::doctor::survey::Probe;
+    use etcd_base::telemetry::metrics::Metrics;
 
     #[test]
     fn a_record_is_stale_after_26_hours_by_the_clock_that_dated_it() {

@@ -22,7 +22,6 @@ mod judgement;
 mod last_backup;
 mod member_files;
 mod members;
-mod metrics;
 mod other_clusters;
 mod peer_certificates;
 mod peer_port;

@@ -11,10 +11,10 @@ use tonic::{Response, Status};
 
 use super::Deadlines;
 use super::hashes::Hashes;
-use super::metrics::Metrics;
 use super::service::LocalService;
 use crate::commands::endpoint::certificate_expiry;
 use crate::session::{Session, connection_hints};
+use etcd_base::telemetry::metrics::Metrics;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::url::Url;
 use etcd_cli::command::failure::describe;

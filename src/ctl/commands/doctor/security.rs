@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::metrics::Sample;
 use super::report::Report;
 use super::survey::{Probe, Seen, Survey, name_of};
 use etcd_archive::moment::display_length;
+use etcd_base::telemetry::metrics::Sample;
 use etcd_base::types::schedule::MAX_NOTICE;
 use etcd_base::types::url::Url;
 use etcd_cli::checklist::{Finding, Severity};

@@ -3,9 +3,9 @@
 use fastrand::Rng;
 
 use super::super::hashes::{Hash, Hashes};
-use super::super::metrics::Metrics;
 use super::super::probe::Port;
 use super::*;
+use etcd_base::telemetry::metrics::Metrics;
 use etcd_base::types::history::{History, Lineage};
 use etcd_base::types::url::Url;
 use etcd_cli::rejoin::Standing;
