@@ -65,3 +65,38 @@ impl Metrics {
         same.map_or(0.0, |sample| sample.value)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::telemetry::metrics::Registry;
+
+    #[test]
+    fn a_rendered_page_is_read_back_whatever_its_labels_contain() {
+        for text in ["", "a b", "a\"} 2", "a=b,c=\"d\"", "{\\n\n\u{e9}"] {
+            let registry = Registry::new();
+            let gauges = registry.gauge_vec("info", "Help 1", &["first", "second"]);
+            gauges.with_label_values(&[text, "last"]).set(1 << 33);
+            let metrics = Metrics::parse(&registry.render());
+            assert_eq!(metrics.0.len(), 1, "{text}");
+            let sample = metrics.with("info", "first", text).unwrap();
+            assert_eq!((sample.label("second"), sample.label("third")), ("last", ""));
+            assert_eq!(sample.value, 8_589_934_592.0);
+        }
+    }
+
+    #[test]
+    fn a_name_matches_whole_and_its_first_sample_counts() {
+        let metrics = Metrics::parse("up_total 7\nup{to=\"a\"} 0\nup{to=\"b\"} +Inf\n");
+        assert_eq!((metrics.value("up"), metrics.value("u")), (Some(0.0), None));
+        assert!(metrics.is_set("up_total") && !metrics.is_set("up"));
+        let later = Metrics::parse("up{to=\"b\"} 1\nup{to=\"c\"} 1\n");
+        let earlier = later.all("up").map(|sample| metrics.value_of(sample));
+        assert_eq!(Vec::from_iter(earlier), [f64::INFINITY, 0.0]);
+    }
+
+    #[test]
+    fn lines_that_are_no_samples_are_skipped() {
+        assert!(Metrics::parse("# up 1\n\nup\nup one\nup{to=a} 1\nup{to=\"a 1\n").is_empty());
+    }
+}

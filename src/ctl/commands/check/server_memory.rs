@@ -1,9 +1,10 @@
 //! Reads the resident memory of the first endpoint's server from its `/metrics`.
 
+use etcd_base::telemetry::metrics::Metrics;
 use etcd_cli::command::failure::{ExitKind, Failure};
 use etcd_net::client::Client;
 
-const NAME: &str = "process_resident_memory_bytes ";
+const NAME: &str = "process_resident_memory_bytes";
 
 pub(crate) async fn memory(client: &Client) -> Result<u64, Failure> {
     let endpoint = client.endpoints().first().map_or("", |endpoint| endpoint.text.as_str());
@@ -12,9 +13,6 @@ pub(crate) async fn memory(client: &Client) -> Result<u64, Failure> {
         Failure::new(ExitKind::Error, text)
     };
     let text = client.page("/metrics").await.map_err(to_failure)?;
-    let value = text.lines().find_map(|line| line.strip_prefix(NAME));
-    let value = value.and_then(|value| value.trim().parse::<f64>().ok());
-    value
-        .map(|bytes| bytes as u64)
-        .ok_or_else(|| to_failure(format!("there is no {}", NAME.trim())))
+    let bytes = Metrics::parse(&text).value(NAME);
+    bytes.map(|bytes| bytes as u64).ok_or_else(|| to_failure(format!("there is no {NAME}")))
 }

@@ -7,6 +7,7 @@ use crate::commands::command;
 use crate::commands::endpoint::target_endpoints;
 use crate::session::{Environment, Session, block_on};
 use etcd_base::args::Parsed;
+use etcd_base::telemetry::metrics::Metrics;
 use etcd_base::types::ids::MemberId;
 use etcd_cli::command::Command;
 use etcd_cli::command::failure::{ExitKind, Failure, describe};
@@ -14,9 +15,6 @@ use etcd_cli::command::output::show;
 use etcd_cli::print::{Format, table};
 use etcd_net::client::Client;
 use etcd_proto::members::EncryptionRequest;
-
-/// The start of the member's line in `/metrics`, up to the key's ID.
-const METRIC: &str = "etcd_rs_encryption_at_rest{master_key_id=\"";
 
 pub(crate) static COMMAND: Command = Command {
     run: Some(|_, parsed, environment| block_on(encryption(parsed, environment))),
@@ -100,11 +98,10 @@ async fn from_metrics(client: &Client) -> Result<String, String> {
             /metrics failed: {why}"
         )
     })?;
-    let id = page.lines().find_map(|line| Some(line.strip_prefix(METRIC)?.rsplit_once("\"}")?.0));
-    Ok(id
-        .ok_or(
-            "the server has no encryption at rest: it is a Go etcd or an earlier release \
-             of etcd in Rust",
-        )?
-        .to_owned())
+    let metrics = Metrics::parse(&page);
+    let sample = metrics.all("etcd_rs_encryption_at_rest").next().ok_or(
+        "the server has no encryption at rest: it is a Go etcd or an earlier release \
+         of etcd in Rust",
+    )?;
+    Ok(sample.label("master_key_id").to_owned())
 }
