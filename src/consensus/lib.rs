@@ -36,7 +36,10 @@ pub use force_new_cluster::{stored_last_entry, stored_members};
 pub use members::{Change, ChangeError};
 pub use membership::{Configuration, Founding, Member, term_of};
 pub use node::Node;
-pub use peers::{PeerChannel, PeerIdentity, PeerService, PeerState, PeerStatistics, recipient};
+pub use peers::{
+    HASH_KV_TIMEOUT, PeerChannel, PeerIdentity, PeerService, PeerState, PeerStatistics,
+    comparable_keys, recipient,
+};
 pub use propose::proposer::Proposer;
 pub use read::linearizable_reads::LinearReader;
 pub use replay::{CastVote, Unapplied, decode_frame, replay};

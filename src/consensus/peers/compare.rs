@@ -1,13 +1,12 @@
 //! The call by which a member compares its data with that of another one.
 
-use std::time::Duration;
-
 use tokio::time::timeout;
 use tonic::Code;
 use tonic::metadata::MetadataMap;
 
 use super::connections::{Links, PeerChannel};
 use super::findings::{Findings, Responder};
+use super::key_hash::{HASH_KV_TIMEOUT, comparable_keys};
 use super::network::Network;
 use etcd_base::tasks::blocking::run_blocking;
 use etcd_base::types::ids::MemberId;
@@ -18,9 +17,6 @@ use etcd_proto::peer::{
     Agreement, CompareAnswer, CompareQuestion, ForkReport, KvHashQuestion, Standing, compare_answer,
 };
 use etcd_state::Reader;
-
-/// Timeout for a hash over all keys: enough to read the largest store that etcd recommends.
-const KEYS_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The result of comparing this member with one other.
 #[derive(Clone, Copy, Debug)]
@@ -108,13 +104,10 @@ impl Comparer {
         let mut client = ChecksClient::new(channel);
         let (own, theirs) = tokio::join!(
             run_blocking(move || reader.hash_kv(revision)),
-            timeout(KEYS_TIMEOUT, client.kv_hash(KvHashQuestion { revision })),
+            timeout(HASH_KV_TIMEOUT, client.kv_hash(KvHashQuestion { revision })),
         );
         let (Ok(Ok(own)), Ok(Ok(theirs))) = (own, theirs) else { return false };
-        let theirs = theirs.into_inner();
-        !theirs.unknown
-            && (own.compacted, own.v2_trimmed) == (theirs.compacted, theirs.v2_trimmed)
-            && own.hash != theirs.hash
+        comparable_keys(&own, theirs.get_ref()).is_ok_and(|theirs| theirs != own.hash)
     }
 }
 

@@ -5,7 +5,6 @@
 //! [baseline](super::baseline) then covers what was there before.
 
 use bytes::Bytes;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::rolling::{AppliedHash, Change};
 use crate::error::StateError;
@@ -45,8 +44,7 @@ impl ContentHash {
             | Change::Delete(Space::Leases | Space::Auth) => &[],
             Change::Put(_) | Change::Delete(_) | Change::Compaction => return,
         };
-        let key = xxh3_64_with_seed(key, self.hash.wrapping_add(change.tag()));
-        self.hash = xxh3_64_with_seed(value, key);
+        self.hash = change.chain(self.hash, key, value);
     }
 
     pub(crate) fn at(self, applied: u64) -> AppliedHash {

@@ -45,7 +45,13 @@ const DELETION: u64 = 0x80;
 const COMPACTION: u64 = 0x40;
 
 impl Change {
-    pub(super) fn tag(self) -> u64 {
+    /// The hash that follows `hash` after this change. The key and the value are hashed separately,
+    /// so that moving bytes from one to the other changes the result.
+    pub(super) fn chain(self, hash: u64, key: &[u8], value: &[u8]) -> u64 {
+        xxh3_64_with_seed(value, xxh3_64_with_seed(key, hash.wrapping_add(self.tag())))
+    }
+
+    fn tag(self) -> u64 {
         match self {
             Self::Put(space) => space.slot() as u64,
             Self::Delete(space) => DELETION | space.slot() as u64,
@@ -76,10 +82,7 @@ impl RollingHash {
 
     pub(crate) fn add(&mut self, change: Change, key: &[u8], value: &[u8]) {
         self.content.add(change, key, value);
-        // Hash key and value separately, so that moving bytes from one to the other changes the
-        // result.
-        let key = xxh3_64_with_seed(key, self.hash.wrapping_add(change.tag()));
-        self.hash = xxh3_64_with_seed(value, key);
+        self.hash = change.chain(self.hash, key, value);
     }
 
     /// Labels the current rolling hash with the Raft index `applied`.

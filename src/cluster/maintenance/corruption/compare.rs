@@ -9,16 +9,13 @@ use tonic::{Response, Status};
 
 use super::quorum_verdict::{MemberHash, Verdict, judge};
 use etcd_base::types::ids::MemberId;
-use etcd_consensus::{Node, PeerChannel};
+use etcd_consensus::{HASH_KV_TIMEOUT, Node, PeerChannel, comparable_keys};
 use etcd_proto::peer::checks_client::ChecksClient;
-use etcd_proto::peer::{AppliedHashAnswer, AppliedHashQuestion, KvHashAnswer, KvHashQuestion};
-use etcd_state::reader::Hash;
+use etcd_proto::peer::{AppliedHashAnswer, AppliedHashQuestion, KvHashQuestion};
 use etcd_state::{AppliedHash, Reader};
 
 /// Timeout for a hash that a member already has in memory.
 const CACHED_HASH_TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout for a hash over all keys: enough to read the largest store that etcd recommends.
-const HASH_KV_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Interval between polls of members that have yet to apply an entry.
 const CATCH_UP_POLL: Duration = Duration::from_millis(50);
@@ -145,7 +142,8 @@ impl HashPeers {
         let own = MemberHash { member: self.node.id(), hash: u64::from(ours.hash) };
         let mut round = Round { what: Compared::Keys(at), held: vec![own], skipped: Vec::new() };
         for (member, response) in response {
-            round.enter(member, response.and_then(|response| comparable_keys(&ours, &response)));
+            let hash = response.and_then(|response| comparable_keys(&ours, &response));
+            round.enter(member, hash.map(u64::from));
         }
         Ok(round)
     }
@@ -265,30 +263,6 @@ fn comparable(ours: &AppliedHash, response: &AppliedHashAnswer) -> Result<u64, S
     Ok(response.hash)
 }
 
-fn comparable_keys(ours: &Hash, response: &KvHashAnswer) -> Result<u64, String> {
-    if response.unknown {
-        let revision = ours.revision;
-        return Err(format!("the peer has not reached revision {revision}, or has compacted it"));
-    }
-    if response.compacted != ours.compacted {
-        let theirs = response.compacted;
-        let ours = ours.compacted;
-        return Err(format!(
-            "the peer is compacted at revision {theirs}, but this member is compacted at revision \
-             {ours}"
-        ));
-    }
-    if response.v2_trimmed != ours.v2_trimmed {
-        let theirs = response.v2_trimmed;
-        let ours = ours.v2_trimmed;
-        return Err(format!(
-            "the peer's v2 history begins at revision {theirs}, but this member's v2 history \
-             begins at revision {ours}"
-        ));
-    }
-    Ok(u64::from(response.hash))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -318,11 +292,5 @@ mod tests {
         assert!(comparable(&ours, &AppliedHashAnswer { since: 0, ..response }).is_err());
         assert!(comparable(&ours, &AppliedHashAnswer { unknown: true, ..response }).is_err());
         assert!(comparable(&ours, &AppliedHashAnswer { index: 8, ..response }).is_err());
-        let ours = Hash { hash: 5, compacted: 2, v2_trimmed: 0, revision: 7, current: 8 };
-        let response = KvHashAnswer { unknown: false, hash: 6, compacted: 2, v2_trimmed: 0 };
-        assert_eq!(comparable_keys(&ours, &response), Ok(6));
-        assert!(comparable_keys(&ours, &KvHashAnswer { compacted: -1, ..response }).is_err());
-        assert!(comparable_keys(&ours, &KvHashAnswer { v2_trimmed: 4, ..response }).is_err());
-        assert!(comparable_keys(&ours, &KvHashAnswer { unknown: true, ..response }).is_err());
     }
 }
