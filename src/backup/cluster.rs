@@ -6,6 +6,7 @@ use tonic::{Code, IntoRequest, Response, Status};
 
 use super::download::download_to_scratch;
 use super::error::BackupError;
+use etcd_base::types::etcd_error::EtcdError;
 use etcd_base::types::ids::LeaseId;
 use etcd_base::types::range::UNBOUNDED;
 use etcd_cluster::go_snapshot::WITHOUT_KEYS;
@@ -139,7 +140,7 @@ impl Cluster {
         let first = RangeRequest { key, revision, serializable: true, ..Default::default() };
         match self.client.kv().range(first).await {
             Ok(_) => return Ok(known),
-            Err(status) if status.message().ends_with("has been compacted") => {}
+            Err(status) if EtcdError::Compacted.is_in(status.message()) => {}
             Err(status) => return Err(BackupError::Rpc { what, status: Box::new(status) }),
         }
         // A range's error omits the compacted revision, but a watch from revision 1 reports it.

@@ -20,6 +20,7 @@ use tonic::body::Body;
 use super::kv::written_by;
 use super::upstream::send_message;
 use etcd_api::errors;
+use etcd_base::types::etcd_error::EtcdError;
 use etcd_base::types::method::{Changes, Method};
 use etcd_net::client::Client;
 use etcd_proto::etcdserverpb::request_op::Request;
@@ -164,7 +165,7 @@ fn count(key: Bytes, serializable: bool) -> Bytes {
 
 fn is_future_revision(response: &Response<Body>) -> bool {
     let status = Status::from_header_map(response.headers());
-    status.is_some_and(|status| status.message().ends_with("is a future revision"))
+    status.is_some_and(|status| EtcdError::FutureRevision.is_in(status.message()))
 }
 
 /// A key that the request reads, for a probe with the same permissions; `None` if it may write.

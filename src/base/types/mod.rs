@@ -5,6 +5,7 @@ pub mod certificate;
 pub mod clock;
 pub mod der;
 pub mod duration;
+pub mod etcd_error;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 pub mod go_formats;

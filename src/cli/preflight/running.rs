@@ -14,6 +14,7 @@ use etcd_backup::BackupError;
 use etcd_backup::contents::database;
 use etcd_backup::migration::conversion::{self, Inspection};
 use etcd_backup::migration::go::v2::V2Content;
+use etcd_base::types::etcd_error::EtcdError;
 use etcd_base::types::url::Url;
 use etcd_base::types::version::Minor;
 use etcd_cluster::go_snapshot::schema::TAKEOVER;
@@ -200,8 +201,8 @@ async fn read_cluster(
     // Every release rejects this login before it reaches the log; `AuthStatus` is an entry of it.
     let login = response(client.auth().authenticate(AuthenticateRequest::default())).await;
     findings.auth_enabled = match login {
-        Err(reason) if reason.ends_with("authentication is not enabled") => Some(false),
-        Err(reason) if reason.contains("authentication failed") => Some(true),
+        Err(reason) if EtcdError::AuthDisabled.is_in(&reason) => Some(false),
+        Err(reason) if EtcdError::LoginFailed.is_in(&reason) => Some(true),
         _ => None,
     };
     let list = response(client.cluster().member_list(MemberListRequest::default())).await;

@@ -10,6 +10,7 @@ use tonic::{Response, Status};
 
 use super::{Undo, UndoError};
 use etcd_base::tasks::Backoff;
+use etcd_base::types::etcd_error::EtcdError;
 use etcd_base::types::range::{KeyRange, UNBOUNDED, next_key};
 use etcd_net::client::retry::may_succeed_elsewhere;
 use etcd_proto::etcdserverpb::{LeaseTimeToLiveRequest, RangeRequest, ResponseHeader};
@@ -89,7 +90,7 @@ impl Undo {
         loop {
             let page = match self.call(async || self.client.kv().range(request.clone()).await).await
             {
-                Err(status) if status.message().ends_with("has been compacted") => {
+                Err(status) if EtcdError::Compacted.is_in(status.message()) => {
                     return Err(UndoError::Overtaken);
                 }
                 page => page.map_err(failed("read the keys"))?,

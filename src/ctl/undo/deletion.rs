@@ -11,6 +11,7 @@ use tonic::Status;
 use super::calls::{bounds, failed};
 use super::earlier::Earlier;
 use super::{Origin, Undo, UndoError};
+use etcd_base::types::etcd_error::EtcdError;
 use etcd_net::client::watch::Watch;
 use etcd_proto::etcdserverpb::watch_create_request::FilterType;
 use etcd_proto::etcdserverpb::{StatusRequest, WatchCreateRequest, WatchResponse};
@@ -95,7 +96,7 @@ async fn check_version(undo: &Undo) -> Result<(), UndoError> {
             Err(UndoError::TooOld { version: status.version })
         }
         // Only releases whose progress notifications are reliable deny `Status` to some users.
-        Err(status) if status.message().ends_with("permission denied") => Ok(()),
+        Err(status) if EtcdError::PermissionDenied.is_in(status.message()) => Ok(()),
         result => result.map(drop).map_err(failed("get the status")),
     }
 }

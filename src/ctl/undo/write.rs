@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use super::calls::failed;
 use super::{Applied, Change, Reason, Undo, UndoError};
+use etcd_base::types::etcd_error::EtcdError;
 use etcd_base::types::phrase::Phrase;
 use etcd_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use etcd_proto::etcdserverpb::request_op::Request;
@@ -72,9 +73,9 @@ impl Writer<'_> {
             Ok(response) => return Ok(self.without_changed(batch, &response)),
             Err(status) => status,
         };
-        let says = |text| status.message().contains(text);
-        let is_too_large = says("request is too large") || says("message larger than max");
-        if says("too many operations") && batch.len() > 1 {
+        let says = |error: EtcdError| error.is_in(status.message());
+        let is_too_large = says(EtcdError::RequestTooLarge) || says(EtcdError::MessageTooLarge);
+        if says(EtcdError::TooManyOperations) && batch.len() > 1 {
             self.max_ops = batch.len() / 2;
         } else if is_too_large && batch.len() > 1 {
             self.max_bytes = batch.iter().map(size).sum::<usize>() / 2;
@@ -88,7 +89,7 @@ impl Writer<'_> {
             self.queue.extend(batch.into_iter().map(|one| Change { is_first: false, ..one }));
             self.queue.make_contiguous().sort_by_key(|change| change.growth);
             return Ok(Vec::new());
-        } else if says("lease not found") {
+        } else if says(EtcdError::LeaseNotFound) {
             return self.without_ended_leases(batch).await?.ok_or_else(|| failed(WHAT)(status));
         } else {
             return Err(failed(WHAT)(status));

@@ -6,11 +6,9 @@ use tonic::{Code, Status};
 
 use super::Transport;
 use etcd_base::args::password::stripped;
+use etcd_base::types::etcd_error::EtcdError;
 use etcd_proto::etcdserverpb::AuthenticateRequest;
 use etcd_proto::etcdserverpb::auth_client::AuthClient;
-
-/// The end of the error that a server without authentication returns for a login.
-const AUTH_DISABLED: &str = "authentication is not enabled";
 
 /// The login state, shared by all clients that act as the same user.
 #[derive(Default)]
@@ -58,7 +56,7 @@ impl Login {
         }
         *token = match result {
             Ok(response) => Some(header(&response.into_inner().token)?),
-            Err(status) if status.message().ends_with(AUTH_DISABLED) => {
+            Err(status) if EtcdError::AuthDisabled.is_in(status.message()) => {
                 *token = None;
                 return Ok(Some(status));
             }

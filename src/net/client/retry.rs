@@ -20,6 +20,7 @@ use super::connection::SharedChannel;
 use super::login::Login;
 use crate::transport::random;
 use etcd_base::types::certificate::GATEWAY_MARK;
+use etcd_base::types::etcd_error::EtcdError;
 use etcd_base::types::method::{Changes, Method, Repeat};
 use etcd_base::types::phrase::Phrase;
 
@@ -36,16 +37,14 @@ const PAUSE: Duration = Duration::from_millis(25);
 /// The pause before a call that a rate limit refused is tried again.
 const RATE_LIMIT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Errors of a member that cannot serve at the moment. They are matched by text, because cancelled
-/// watches, locks and maintenance calls lose the code.
-const UNAVAILABLE_TEXTS: [&str; 7] = [
-    "no leader",
-    "leader changed",
-    "server stopped",
-    "request timed out",
-    "request canceled",
-    "request cancelled",
-    "revision in header is old",
+/// Errors of a member that cannot serve at the moment, whatever their code.
+const UNAVAILABLE: [EtcdError; 6] = [
+    EtcdError::NoLeader,
+    EtcdError::LeaderChanged,
+    EtcdError::Stopped,
+    EtcdError::TimedOut,
+    EtcdError::Cancelled,
+    EtcdError::OldRevisionInHeader,
 ];
 
 /// Why a call failed, as far as that matters for a retry.
@@ -73,17 +72,19 @@ impl Cause {
     /// Classifies the status of a failed call or stream.
     pub fn of(status: &Status) -> Self {
         let message = status.message();
-        let ends = |text: &str| message.ends_with(text);
+        let says = |error: EtcdError| error.is_in(message);
         match status.code() {
-            _ if ends("invalid auth token") || ends("user name is empty") => Self::Token,
-            _ if ends("revision of auth store is old") => Self::AuthChanged,
-            _ if ends("rpc not supported for learner") => Self::Learner,
+            _ if says(EtcdError::InvalidToken) || says(EtcdError::UserEmpty) => Self::Token,
+            _ if says(EtcdError::OldAuthRevision) => Self::AuthChanged,
+            _ if says(EtcdError::NotForLearner) => Self::Learner,
             _ if Phrase::RateLimit.is_in(message) => Self::RateLimit,
             Code::DeadlineExceeded => Self::Deadline,
             Code::Unavailable => Self::Unavailable,
-            _ if ends("too many requests") || Phrase::TryAgain.is_in(message) => Self::Overload,
+            _ if says(EtcdError::TooManyRequests) || Phrase::TryAgain.is_in(message) => {
+                Self::Overload
+            }
             _ if is_connection_failure(status) => Self::Unavailable,
-            _ if UNAVAILABLE_TEXTS.iter().any(|text| message.contains(text)) => Self::Unavailable,
+            _ if UNAVAILABLE.into_iter().any(says) => Self::Unavailable,
             _ => Self::Permanent,
         }
     }
@@ -109,7 +110,7 @@ pub fn is_transient(status: &Status) -> bool {
 /// not have. It is meant for work that is safe to repeat and costly to give up.
 pub fn may_succeed_elsewhere(status: &Status) -> bool {
     let is_unspecific = matches!(status.code(), Code::Unknown | Code::Internal | Code::Cancelled);
-    is_transient(status) || (is_unspecific && !status.message().ends_with("permission denied"))
+    is_transient(status) || (is_unspecific && !EtcdError::PermissionDenied.is_in(status.message()))
 }
 
 /// Whether the error's text shows that a member has responded.

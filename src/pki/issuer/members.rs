@@ -8,6 +8,7 @@ use tonic::Status;
 
 use super::records::{Membership, Record};
 use crate::certs::{Files, ISSUER_USER, Layout, Purpose};
+use etcd_base::types::etcd_error::EtcdError;
 use etcd_base::types::roles::JOIN;
 use etcd_base::types::url::Url;
 use etcd_config::Tls;
@@ -25,9 +26,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause between two probes of a member that does not respond.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
-
-/// The cluster's error text while a member is disconnected or has only just connected.
-const UNHEALTHY: &str = "unhealthy cluster";
 
 /// Why a machine could not be registered, or the members could not be listed.
 #[derive(Debug)]
@@ -206,7 +204,7 @@ impl Cluster {
         let request = MemberAddRequest { peer_ur_ls: peer_urls.to_vec(), is_learner: true };
         let added = within(client.cluster().member_add(request)).await;
         let added = match added {
-            Err(status) if status.message().contains(UNHEALTHY) => {
+            Err(status) if EtcdError::Unhealthy.is_in(status.message()) => {
                 let blocking_member = self.blocking_member(&members, peer_urls).await;
                 return Err(blocking_member.unwrap_or_else(|| classify(&status)));
             }
@@ -333,14 +331,14 @@ pub fn initial_cluster(members: &[enrol::Member], own: u64, name: &str) -> Strin
 /// The cluster's error message, with the remedy if the issuer lacks a user or a permission.
 fn explain(status: &Status) -> String {
     let message = status.message();
-    if message.ends_with("user name not found") || message.ends_with("permission denied") {
+    if EtcdError::UserNotFound.is_in(message) || EtcdError::PermissionDenied.is_in(message) {
         return format!(
             "{message}; the issuer is the user {ISSUER_USER} and needs the role {JOIN}. As a user with the role \
              root, run these commands, then try again:\n  etcdctl user add {ISSUER_USER} --no-password\n  \
              etcdctl role add {JOIN}\n  etcdctl user grant-role {ISSUER_USER} {JOIN}"
         );
     }
-    if message.ends_with("user name is empty") {
+    if EtcdError::UserEmpty.is_in(message) {
         return format!(
             "{message}; the issuer logs in with its certificate, so the members at its --endpoints need \
              --client-cert-auth and an https URL"
@@ -353,9 +351,9 @@ fn explain(status: &Status) -> String {
 fn classify(status: &Status) -> NotYet {
     let message = status.message();
     let passes = is_transient(status)
-        || message.contains("too many learner")
-        || message.contains(UNHEALTHY)
-        || message.contains("enough started members");
+        || EtcdError::TooManyLearners.is_in(message)
+        || EtcdError::Unhealthy.is_in(message)
+        || EtcdError::TooFewStarted.is_in(message);
     let text = format!("the cluster says: {}", explain(status));
     if passes { NotYet::Wait(text) } else { NotYet::Never(text) }
 }

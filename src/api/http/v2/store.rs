@@ -18,6 +18,7 @@ use crate::backend::Backend;
 use crate::errors;
 use crate::grpc::{check_prefix_quotas, check_write};
 use etcd_base::memory::shares;
+use etcd_base::types::etcd_error::EtcdError;
 use etcd_net::transport::Refusal;
 use etcd_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use etcd_proto::etcdserverpb::{
@@ -220,7 +221,7 @@ impl Store {
 }
 
 fn failed(status: &tonic::Status) -> V2Error {
-    let is_leaderless = status.message().contains("no leader");
+    let is_leaderless = EtcdError::NoLeader.is_in(status.message());
     let code = match status.code() {
         tonic::Code::InvalidArgument | tonic::Code::OutOfRange => Code::InvalidField,
         _ if is_leaderless => Code::DuringElection,

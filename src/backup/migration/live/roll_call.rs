@@ -16,6 +16,7 @@ use super::FollowError;
 use super::retry::Retry;
 use crate::BackupError;
 use crate::cluster::{Cluster, into_body};
+use etcd_base::types::etcd_error::EtcdError;
 use etcd_base::types::identity::Identity;
 use etcd_consensus::Member;
 use etcd_net::client::Client;
@@ -108,7 +109,7 @@ async fn hold(client: &Client, id: i64) -> Result<(), BackupError> {
         return Ok(());
     }
     match client.lease().lease_grant(LeaseGrantRequest { id, ttl: ANNOUNCEMENT_TTL }).await {
-        Err(status) if status.message().ends_with("lease already exists") => Ok(()),
+        Err(status) if EtcdError::LeaseExists.is_in(status.message()) => Ok(()),
         response => into_body("get a lease", response).map(drop),
     }
 }

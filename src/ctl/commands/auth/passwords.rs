@@ -9,13 +9,11 @@ use super::apply::set_roles;
 use super::{ROOT, needs};
 use crate::session::Session;
 use etcd_base::args::password::{stripped, warn_of_invisible};
+use etcd_base::types::etcd_error::EtcdError;
 use etcd_base::types::go_formats::io_error;
 use etcd_cli::command::failure::{ExitKind, Failure};
 use etcd_config::auth_file::AuthFile;
 use etcd_proto::etcdserverpb::{AuthUserChangePasswordRequest, AuthenticateRequest};
-
-const WRONG: &str = "invalid user ID or password";
-const HAS_NONE: &str = "password was given for no password user";
 
 /// By user, as the files have them. A password is [`stripped`] when it is set.
 pub(super) type Passwords = BTreeMap<String, String>;
@@ -78,8 +76,8 @@ pub(super) async fn verify(
     let verifying = async {
         Ok(tonic::Response::new(match session.client.auth().authenticate(login).await {
             Ok(_) => Verdict::Right,
-            Err(status) if status.message().ends_with(WRONG) => Verdict::Wrong,
-            Err(status) if status.message().ends_with(HAS_NONE) => Verdict::HasNone,
+            Err(status) if EtcdError::WrongPassword.is_in(status.message()) => Verdict::Wrong,
+            Err(status) if EtcdError::UserHasNoPassword.is_in(status.message()) => Verdict::HasNone,
             Err(status) => return Err(status),
         }))
     };

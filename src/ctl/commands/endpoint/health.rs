@@ -10,6 +10,7 @@ use crate::commands::command;
 use crate::commands::endpoint::target_endpoints;
 use crate::session::{Environment, Session, block_on};
 use etcd_base::args::Parsed;
+use etcd_base::types::etcd_error::EtcdError;
 use etcd_base::types::go_formats;
 use etcd_cli::command::Command;
 use etcd_cli::command::failure::{ExitKind, Failure, describe};
@@ -127,5 +128,6 @@ async fn check_serving(session: &Session, client: &Client) -> Result<(), String>
 }
 
 fn is_denied(status: &Status) -> bool {
-    status.code() == Code::PermissionDenied && status.message() == "etcdserver: permission denied"
+    status.code() == Code::PermissionDenied
+        && EtcdError::PermissionDenied.is_exactly(status.message())
 }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use tonic::{Code, Response, Status, Streaming};
 
+use etcd_base::types::etcd_error::EtcdError;
 use etcd_cli::command::failure::describe;
 use etcd_net::client::{Client, Failed};
 use etcd_net::transport::HandshakeFailure;
@@ -15,12 +16,12 @@ use etcd_proto::load::{ActivityRequest, ActivityResponse};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const MEMBER_LIST_INTERVAL: Duration = Duration::from_secs(5);
-/// The ends of the errors for a caller who is not root, or not known.
-const DENIALS: [&str; 4] = [
-    "permission denied",
-    "user name is empty",
-    "invalid auth token",
-    "invalid user ID or password",
+/// The errors for a caller who is not root, or not known.
+const DENIALS: [EtcdError; 4] = [
+    EtcdError::PermissionDenied,
+    EtcdError::UserEmpty,
+    EtcdError::InvalidToken,
+    EtcdError::WrongPassword,
 ];
 
 #[derive(Clone, Debug, Default)]
@@ -210,7 +211,7 @@ fn state_after(status: &Status) -> State {
     let message = status.message();
     match status.code() {
         Code::DeadlineExceeded => State::Unresponsive,
-        _ if DENIALS.iter().any(|end| message.ends_with(end)) => State::Denied(describe(status)),
+        _ if DENIALS.iter().any(|error| error.is_in(message)) => State::Denied(describe(status)),
         _ => State::Down(message.to_owned()),
     }
 }
