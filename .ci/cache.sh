@@ -51,7 +51,7 @@ empty_if_over() { # GIGABYTES FOLDER
 
 clean_own_crates() { # ARGUMENT-OF-CARGO...
   local packages
-  mapfile -t packages < <(sed -n 's/^\(etcd-[a-z-]*\) = { path = .*/--package=\1/p' Cargo.toml)
+  mapfile -t packages < <(sed -n 's/^\(etcd[a-z-]*\) = { path = .*/--package=\1/p' Cargo.toml)
   cargo clean --locked --quiet --package=etcd "${packages[@]}" "$@"
 }
 

@@ -259,7 +259,7 @@ build_commit() { # FOLDER COMMIT TOOL...
   rm -rf "$sources" && mkdir -p "$sources" && git archive "$2" | tar -xm -C "$sources" || return 1
   if grep -qxF "$(grep -m 1 '^version = ' Cargo.toml)" "$sources/Cargo.toml"; then build_dir=$sources/target; fi
   local unoptimised
-  mapfile -t unoptimised < <(sed -n 's/^\(etcd-[a-z-]*\) = { path = .*/--config=profile.dev.package.\1.opt-level=0/p' "$sources/Cargo.toml")
+  mapfile -t unoptimised < <(sed -n 's/^\(etcd[a-z-]*\) = { path = .*/--config=profile.dev.package.\1.opt-level=0/p' "$sources/Cargo.toml")
   env --chdir="$sources" ETCD_GIT_SHA="${2:0:12}" CARGO_INCREMENTAL=0 CARGO_TARGET_DIR="$sources/target" \
     CARGO_BUILD_BUILD_DIR="$build_dir" cargo build --locked "${names[@]/#/--bin=}" "${unoptimised[@]}" \
     --config profile.dev.package.etcd.opt-level=0 &&

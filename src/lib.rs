@@ -21,7 +21,7 @@ pub use {etcd_config as config, etcd_net::client, etcd_proto as proto};
 #[doc(hidden)]
 pub use {
     etcd_base::{failpoint, files, tasks, telemetry, types},
-    etcd_cli as cli, etcd_lifecycle as lifecycle,
+    etcd_lifecycle as lifecycle,
     etcd_net::transport,
     etcd_pki::certs,
     etcd_state as state, etcd_storage as storage,

@@ -1,7 +1,6 @@
 //! Continuous backup: an archive of snapshots and of every change between them, in a directory or an
 //! S3 bucket, and restores from it to any revision or time.
 //! `docs/internals/archive-format.md` has the format.
-#![cfg(feature = "tools")]
 
 pub mod agent;
 pub mod attachments;

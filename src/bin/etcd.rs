@@ -8,12 +8,11 @@ mod tls_environment;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use etcd::cli;
-use etcd::cli::command::output::{severity, show};
 use etcd::config::{self, Exit};
 use etcd::server::{self, Ending};
 use etcd::telemetry::logging::{Severity, journal_stream};
 use etcd::types::url::mask_logins;
+use etcd_command::output::{severity, show};
 
 fn main() {
     exit::at_once(run());
@@ -28,16 +27,16 @@ fn run() -> ExitCode {
     let mut arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     let environment = tls_environment::operator_variables;
     if let Some((_, topic)) = arguments.split_first().filter(|(first, _)| *first == "help") {
-        match cli::daemon_help::resolve(topic) {
+        match etcd_admin::daemon_help::resolve(topic) {
             Ok(resolved) => arguments = resolved,
             Err(exit) => return print_exit(&exit),
         }
     }
     if let Some((first, rest)) = arguments.split_first()
-        && let Some(command) = cli::daemon::member_commands().find(|it| first == it.path)
+        && let Some(command) = etcd_admin::daemon::member_commands().find(|it| first == it.path)
     {
         etcd::files::distrust_other_users();
-        return cli::daemon::run(command, rest, environment());
+        return etcd_admin::daemon::run(command, rest, environment());
     }
     let commands = ["cert", "config", "preflight"];
     if arguments.first().is_some_and(|first| commands.iter().any(|command| first == command)) {
@@ -45,22 +44,26 @@ fn run() -> ExitCode {
     }
     match arguments.split_first() {
         Some((first, rest)) if first == "config" => {
-            return cli::config::change(rest, environment())
-                .unwrap_or_else(|| print_exit(&cli::config::run(rest, environment())));
+            return etcd_admin::config::change(rest, environment())
+                .unwrap_or_else(|| print_exit(&etcd_admin::config::run(rest, environment())));
         }
         Some((first, rest)) if first == "preflight" => {
-            return print_exit(&cli::preflight::run(rest, environment()));
+            return print_exit(&etcd_admin::preflight::run(rest, environment()));
         }
         Some((first, rest)) if first == "label-pods" => {
-            return print_exit(&cli::label_pods::run(rest));
+            return print_exit(&etcd_admin::label_pods::run(rest));
         }
         Some((first, rest)) if first == "reload" => {
-            return print_exit(&cli::reload::run(rest, environment()));
+            return print_exit(&etcd_admin::reload::run(rest, environment()));
         }
-        Some((first, rest)) if first == "cert" => return cli::cert::run(rest, environment()),
-        Some((first, _)) if first == "completion" => return cli::daemon::completion(&arguments),
+        Some((first, rest)) if first == "cert" => {
+            return etcd_admin::cert::run(rest, environment());
+        }
+        Some((first, _)) if first == "completion" => {
+            return etcd_admin::daemon::completion(&arguments);
+        }
         Some((first, rest)) if first == "gateway" => {
-            return print_exit(&cli::tcp_gateway::run(rest));
+            return print_exit(&etcd_proxy::tcp_gateway::run(rest));
         }
         Some((first, rest)) if first == "grpc-proxy" => {
             return match etcd_proxy::command::run(rest) {
@@ -77,7 +80,7 @@ fn run() -> ExitCode {
     });
     match ending {
         Err(mut exit) => {
-            exit.stderr.extend(cli::daemon_help::hint(&arguments));
+            exit.stderr.extend(etcd_admin::daemon_help::hint(&arguments));
             // As in etcd the usage goes to standard error, and must come before the long list of flags.
             print_stderr(&exit);
             exit.stderr.clear();

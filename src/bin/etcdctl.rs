@@ -10,5 +10,5 @@ fn main() {
     // Skip variables that are not UTF-8: none of them can be an `ETCDCTL_*` setting.
     let environment = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    exit::at_once(etcd_ctl::run(&arguments, environment));
+    exit::at_once(etcdctl::run(&arguments, environment));
 }

@@ -9,5 +9,5 @@ fn main() {
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();
     let environment = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    exit::at_once(etcd::cli::utl::run(&arguments, environment));
+    exit::at_once(etcdutl::run(&arguments, environment));
 }

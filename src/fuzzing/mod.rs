@@ -7,20 +7,19 @@
 
 use prost::Message;
 
+use etcd_admin::application::Application;
+use etcd_admin::cert;
+use etcd_admin::user_certificate::Login;
 use etcd_api::grpc::fuzz as api;
 use etcd_api::json_gateway::fuzz as gateway;
 use etcd_archive::fuzz as archive;
 use etcd_backup::migration::fuzz as migration;
 use etcd_base::telemetry::logging;
 use etcd_base::types::url::Url;
-use etcd_cli::application::Application;
-use etcd_cli::cert;
-use etcd_cli::user_certificate::Login;
 use etcd_cluster::startup::{Identity, fuzz as bootstrap};
 use etcd_cluster::statefulset::fuzz as statefulset;
 use etcd_config::fuzz as config;
 use etcd_consensus::fuzz as consensus;
-use etcd_ctl::fuzz as ctl;
 use etcd_net::transport::dns::fuzz as dns;
 use etcd_net::transport::fuzz as transport;
 use etcd_pki::certs::fuzz as certs;
@@ -30,6 +29,7 @@ use etcd_state::fuzz as state;
 use etcd_state::logins::fuzz as tokens;
 use etcd_storage::fuzz as storage;
 use etcd_storage::wal::fuzz as wal;
+use etcdctl::fuzz as ctl;
 
 /// A fuzz target: feeds arbitrary bytes to one decoder.
 pub type Target = fn(&[u8]);

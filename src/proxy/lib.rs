@@ -1,6 +1,7 @@
-//! The gRPC proxy, which takes load off the members of a cluster.
+//! The gRPC proxy, which takes load off the members of a cluster, and the independent TCP proxy
+//! [`tcp_gateway`].
 //!
-//! Calls are forwarded unchanged (`services`) with the client's own auth token, so only the cluster
+//! gRPC calls are forwarded unchanged (`services`) with the client's own auth token, so only the cluster
 //! checks permissions. Serializable ranges are served from a cache, and a user's watchers of a range
 //! are coalesced into one upstream watcher. `namespace` rewrites keys, and `members` replaces the
 //! member list by the list of proxies.
@@ -27,6 +28,7 @@ mod services;
 mod settings;
 mod stream;
 mod sync;
+pub mod tcp_gateway;
 mod upstream;
 mod watch;
 

@@ -37,12 +37,12 @@ const MAX_CRATE_LINES: usize = 30_000;
 
 /// The prefix of etcd's error texts, and the paths that may contain it outside tests: the API, and
 /// the tools that recognise these errors.
-const WIRE: (&str, [&str; 3]) = ("etcdserver: ", ["api/errors/", "cli/", "ctl/"]);
+const WIRE: (&str, [&str; 3]) = ("etcdserver: ", ["api/errors/", "command/", "etcdctl/"]);
 
 /// Parts of commands that differ between installations, and the paths whose texts may have them:
 /// where advice is worded, and where `etcd.service` is known to be what runs.
 const ADVICE: ([&str; 3], [&str; 2]) =
-    (["systemctl ", "journalctl ", "--pki-dir {"], ["installation/", "cli/machine/systemctl.rs"]);
+    (["systemctl ", "journalctl ", "--pki-dir {"], ["installation/", "admin/machine/systemctl.rs"]);
 
 /// A help text shows this as the value of a flag.
 const EXAMPLE: &str = "systemctl reload patroni";
@@ -95,8 +95,8 @@ fn a_broken_rule_is_found_and_a_kept_one_is_not() {
         ("api/a.rs", "let fjall = 1; self.fjall.len();", 0),
         ("api/a.rs", "format!(\"etcdserver: {x}\")", 1),
         ("pki/a.rs", "f(\"run `systemctl stop etcd`\", \"see journalctl -u etcd\")", 2),
-        ("cli/a.rs", "format!(\"etcd cert list --pki-dir {dir}\")", 1),
-        ("cli/a.rs", "run(\"systemctl\")", 0),
+        ("admin/a.rs", "format!(\"etcd cert list --pki-dir {dir}\")", 1),
+        ("admin/a.rs", "run(\"systemctl\")", 0),
         ("installation/a.rs", "\"systemctl stop etcd\"", 0),
         ("api/errors/auth.rs", "\"etcdserver: x\"", 0),
         ("api/a.rs", "fn f() {}\n#[cfg(test)]\nmod tests { f(\"etcdserver: x\"); }", 0),

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::{SOURCE, sources};
 
-const DOCTOR: &str = "src/ctl/commands/doctor";
+const DOCTOR: &str = "src/etcdctl/commands/doctor";
 
 fn read(path: &str) -> String {
     fs::read_to_string(Path::new(SOURCE).join(path))

@@ -17,7 +17,7 @@ use crate::types::clock::unix_time;
 
 /// Whether `root`, the first part of a `tracing` target, is one of this project's crates.
 fn is_ours(root: &str) -> bool {
-    root == "etcd" || root.starts_with("etcd_")
+    matches!(root, "etcd" | "etcdctl" | "etcdutl") || root.starts_with("etcd_")
 }
 
 /// Filters, renders and queues log events.

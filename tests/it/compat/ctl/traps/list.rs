@@ -171,7 +171,9 @@ const FORMS: &[Trap] = &[
         "endpoint status of 3.6 puts new columns between the old",
         Fixed,
         "scripts count columns: --emulated-version selects the columns, whatever the server sends",
-        Test("cli::print::endpoints::tests::the_level_alone_selects_the_layout_of_endpoint_status"),
+        Test(
+            "etcdctl::print::endpoints::tests::the_level_alone_selects_the_layout_of_endpoint_status",
+        ),
     ),
     trap(
         "endpoint hashkv reports a failed server twice",

@@ -1,0 +1,310 @@
+//! `etcd cert revoke`: puts certificates on a CRL.
+
+mod harms;
+
+use std::path::Path;
+
+use serde_json::json;
+
+use crate::cert::command::{Args, command, perform};
+use crate::cert::commands::setup;
+use crate::cert::context::{self, Context, timestamp};
+use crate::cert::report::{CommandError, Report};
+use crate::machine::local_member::{self, CONFIG_FILE, ENDPOINTS};
+use etcd_base::types::certificate::{clients_of, holder_serial};
+use etcd_base::types::hex::hex;
+use etcd_command::Command;
+use etcd_command::guard::{ACCEPT_LOSS, DRY_RUN, YES};
+use etcd_installation::{Advice, CertTask};
+use etcd_pki::certs::{
+    Action, CertificateInfo, Layout, MachineId, Pki, Purpose, RevokedName, Side, Step,
+    certificates_in,
+};
+use etcd_pki::issuer::Target;
+use harms::Impact;
+
+pub(crate) static COMMAND: Command = Command {
+    description: "\
+Puts one certificate, or all certificates with a name, on the revocation list of their CA, or of
+the CA that replaced it: client.crl (--client-crl-file) or peer.crl (--peer-crl-file). A server
+that uses the list rereads it when it changes, closes the connections of the certificate, and
+passes the list on to the other members of its cluster. Revoking a NAME revokes its tokens, its
+certificates from every issuer and, for a member, its admin certificate. An unreachable issuer
+applies the revocation when it returns.
+
+Revoking a FILE also revokes earlier and later renewals of the certificate. Revoking a SERIAL does
+not. If the holder keeps a valid certificate, the command names it and exits with 1.
+
+You need --accept-loss to revoke this machine's `admin`, or a certificate that the quorum may
+depend on.",
+    flags: &[CONFIG_FILE.spec, ENDPOINTS.spec, DRY_RUN.spec, YES.spec, ACCEPT_LOSS.spec],
+    example: "cert revoke backup
+cert revoke 59165c9df9e88ebbfc37f119df1acf27",
+    run: Some(|_, parsed, env| perform(run, parsed, env)),
+    ..command("cert revoke", "SERIAL|NAME|FILE [flags]", "Revokes certificates")
+};
+
+pub(crate) const PROXY_ADVICE: &str = "copy client.crl to each proxy (`etcd grpc-proxy`). You can skip a proxy that reads a member's \
+ CRL file directly. A proxy with an issuer.json next to its CRL file downloads the update \
+ automatically";
+
+pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
+    let [which] = args.rest.as_slice() else {
+        let hint = "specify the certificate: etcd cert revoke SERIAL|NAME|FILE";
+        return Err(CommandError::Usage(hint.to_owned()));
+    };
+    let machine = local_member::machine(args, context)?;
+    let layout = machine.layout.clone();
+    let open = || Pki::open(layout.clone(), context.now);
+    // Settings that are not valid must not keep a stolen key in use.
+    let config = local_member::config(&machine).ok().flatten();
+    let mut issuers = None;
+    if !args.consent()?.dry_run {
+        setup::merge_revocations(&open()?, config.as_ref())?;
+        issuers = Some(context::sync_issuers(&layout)?);
+    }
+    let target = find(&open()?, which)?;
+    let mut impact = Impact::of(&open()?, &target)?;
+    let shut_out = impact.check_quorum(&machine, config.as_ref(), args)?;
+    let preview = args.guard(&impact.plan)?;
+    let Some(mut issuers) = issuers else { return Ok(preview.unwrap_or_default()) };
+    let done = context::block_on(issuers.revoke(&target))??;
+    let mut report = Report::default();
+    let has_lost_cas = !open()?.lost_cas(Side::Client)?.is_empty();
+    if has_lost_cas && !target.names.is_empty() {
+        report.warn(
+            "members and proxies before 0.18.0 still accept certificates with this name that \
+             were issued before the CAs were recovered; upgrade those members and proxies, or \
+             revoke each certificate by its file",
+        );
+    }
+    if done.certificates.is_empty() && done.tokens == 0 {
+        let lost = if has_lost_cas {
+            ", and for client certificates issued before the CAs were \
+            recovered"
+        } else {
+            ""
+        };
+        let unreached: String =
+            issuers.warnings().iter().map(|warning| format!("\n{warning}")).collect();
+        return Err(CommandError::Failed(format!(
+            "no certificate with the name or serial number {which:?} was signed here; `{}` lists \
+             all certificates, and you can also pass a file. The name is recorded as revoked \
+             anyway; the revocation takes effect for any certificates with this name that \
+             issuers on other machines have already signed{lost}{unreached}",
+            CertTask::List.command(layout.dir())
+        )));
+    }
+    issuers.warnings().into_iter().for_each(|warning| report.warn(warning));
+    for member in shut_out {
+        let name = member.label();
+        let leave = Advice::Leave { member: name.clone() }.instruction(&machine.installation);
+        report.warn(format!(
+            "{name} is still a member, and its peer certificate is revoked. To keep the member, \
+             run {} there with a new token; to retire it, {leave}",
+            CertTask::Rejoin { force: false }.elsewhere(layout.dir())
+        ));
+    }
+    let pki = open()?;
+    show(&done.certificates, |info| pki.purpose(info).ok().flatten(), &mut report);
+    let left = left(&pki, &target.certificates)?;
+    show_left(&left, layout.dir(), &mut report);
+    show_unrecorded(&pki, &target.certificates, &mut report)?;
+    if done.tokens > 0 {
+        report.say(format!("revoked   the tokens for {which:?}"));
+    }
+    report.say("");
+    report.steps(&done.steps);
+    if !done.certificates.is_empty() {
+        report.next(&[next(&layout, &done.steps), vec![PROXY_ADVICE.to_owned()]].concat());
+    }
+    Ok(report)
+}
+
+/// Reports revoked certificates. `purpose` is `None` for one whose CA has been replaced.
+pub(crate) fn show(
+    revoked: &[CertificateInfo],
+    purpose: impl Fn(&CertificateInfo) -> Option<Purpose>,
+    report: &mut Report,
+) {
+    let mut entries = Vec::new();
+    for info in revoked {
+        let purpose = purpose(info);
+        report.say(format!(
+            "revoked   {}  {} {:?}, until {}",
+            hex(&info.serial),
+            purpose.map_or("certificate of a CA that was replaced, for", Purpose::describe),
+            info.name(),
+            timestamp(info.not_after)
+        ));
+        entries.push(json!({
+            "serial": hex(&info.serial),
+            "name": info.name(),
+            "side": purpose.map_or("both", |purpose| purpose.side().as_str()),
+        }));
+    }
+    report.set("revoked", entries.into());
+}
+
+/// Reports what a holder still has, which fails the command.
+pub(crate) fn show_left(left: &[CertificateInfo], dir: &Path, report: &mut Report) {
+    let mut entries = Vec::new();
+    for info in left {
+        report.code = 1;
+        report.warn(not_revoked(info, dir));
+        entries.push(json!({ "serial": hex(&info.serial), "name": info.name() }));
+    }
+    report.set("left", entries.into());
+}
+
+pub(crate) fn not_revoked(info: &CertificateInfo, dir: &Path) -> String {
+    format!(
+        "the {} {:?} is not revoked, although another certificate of the same machine is; if \
+         nobody needs the remaining certificate, run on a machine that has the CA keys: {}",
+        Purpose::stated_in(info).describe(),
+        info.name(),
+        CertTask::Revoke { serial: &hex(&info.serial) }.elsewhere(dir)
+    )
+}
+
+/// The valid certificates that the holders of `revoked` still have. This machine is not meant to lose
+/// its access when it revokes an `admin` that it has replaced.
+fn left(pki: &Pki, revoked: &[CertificateInfo]) -> Result<Vec<CertificateInfo>, CommandError> {
+    if revoked.is_empty() {
+        return Ok(Vec::new());
+    }
+    let renewals = pki.renewals(&pki.issued()?)?;
+    let own = certificates_in(&pki.layout().admin().certificate).into_iter().next();
+    let shares_holder = |one: &CertificateInfo, other: &CertificateInfo| {
+        let serial = hex(&one.serial);
+        let is_same_machine = [one, other].iter().all(|info| info.serves || info.is_of_machine())
+            && one.holder() == other.holder()
+            && MachineId::of(one).zip(MachineId::of(other)).is_none_or(|(a, b)| a == b);
+        (renewals.links(&serial, other) || is_same_machine)
+            && !own.as_ref().is_some_and(|own| renewals.links(&serial, own))
+    };
+    let valid = pki.valid()?.into_iter().map(|(info, _)| info);
+    Ok(valid.filter(|info| revoked.iter().any(|one| shares_holder(one, info))).collect())
+}
+
+/// Takes `which` for a serial number, a file or a name, in this order.
+fn find(pki: &Pki, which: &str) -> Result<Target, CommandError> {
+    let serial = which.replace(':', "").to_ascii_lowercase();
+    let mut certificates = pki.issued()?;
+    certificates.retain(|info| hex(&info.serial) == serial);
+    let is_file = certificates.is_empty() && Path::new(which).is_file();
+    if is_file {
+        certificates.extend(context::certificates(Path::new(which))?.into_iter().take(1));
+    }
+    for info in &certificates {
+        if pki.purpose(info)?.is_none() && !pki.has_signed(info)? {
+            let issuer = &info.issuer;
+            return Err(CommandError::Failed(format!(
+                "{which}: issued by {issuer:?}, which is not a CA of this directory; revoke it \
+                 on the machine with that CA"
+            )));
+        }
+    }
+    if let Some(given) = certificates.first().filter(|_| is_file).cloned() {
+        certificates.extend(pki.issued()?.into_iter().filter(|info| *info != given));
+        let renewals = pki.renewals(&certificates)?;
+        certificates.retain(|info| renewals.links(&hex(&given.serial), info));
+    }
+    if !certificates.is_empty() {
+        return Ok(Target { certificates, ..Target::default() });
+    }
+    let name = RevokedName::new(which);
+    let mut unrecorded = vec![clients_of(&name.mark)];
+    // Without a valid peer certificate on record, the quorum would not be checked.
+    let valid = pki.valid()?;
+    if valid.iter().any(|(info, purpose)| *purpose == Purpose::Peer && info.holder() == name.mark) {
+        unrecorded.push(name.mark.clone());
+    }
+    Ok(Target { certificates, names: vec![name], unrecorded })
+}
+
+/// Fails the command if one of `revoked` may have valid renewals whose records were lost.
+fn show_unrecorded(
+    pki: &Pki,
+    revoked: &[CertificateInfo],
+    report: &mut Report,
+) -> Result<(), CommandError> {
+    let listed = pki.revoked_serials()?;
+    let lost = pki.lost_cas(Side::Client)?;
+    let has_unknown = |info: &&CertificateInfo| {
+        let by_name = holder_serial(&info.issuer, &clients_of(&info.holder()));
+        !info.serves
+            && !info.is_of_machine()
+            && lost.iter().any(|(ca, _)| info.names_issuer(ca))
+            && !listed.contains(&by_name)
+    };
+    if let Some(info) = revoked.iter().find(has_unknown) {
+        report.code = 1;
+        report.warn(format!(
+            "the list of certificates signed by the CA {:?} was lost, so older or newer \
+             certificates of the same client may still be valid; to revoke all certificates with \
+             this name: {}",
+            info.issuer_name,
+            CertTask::Revoke { serial: info.name() }.command(pki.layout().dir())
+        ));
+    }
+    Ok(())
+}
+
+fn next(layout: &Layout, steps: &[Step]) -> Vec<String> {
+    let changed = |step: &&Step| step.action != Action::Kept;
+    let lists = Side::ALL.map(|side| layout.revocations(side));
+    let lists = steps.iter().filter(changed).filter(|step| lists.contains(&step.path));
+    let lists: Vec<String> = lists.map(|step| step.path.display().to_string()).collect();
+    if lists.is_empty() {
+        return vec!["the certificate was already revoked".to_owned()];
+    }
+    if layout.is_separated() {
+        let done = "this machine's member distributes the revocation list while it runs: within \
+            seconds all reachable members reject the certificates, and close their connections";
+        return vec![done.to_owned()];
+    }
+    vec![
+        format!(
+            "members whose --client-crl-file and --peer-crl-file point to {} will reject the \
+             certificate within a second, close its connections, and pass the revocation list on \
+             to the other members",
+            lists.join(" and ")
+        ),
+        "if no member on this machine uses these CRL files, copy them to a member".to_owned(),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use etcd_pki::certs::{Layout, Leaf, Lifetimes};
+
+    #[test]
+    fn certificates_of_a_replaced_ca_are_found_by_name_and_serial() {
+        let dir = tempfile::tempdir().unwrap();
+        let now = Duration::from_secs(1_800_000_000);
+        let pki = Pki::create(Layout::of(dir.path()), None, now).unwrap();
+        let lives = Lifetimes::default();
+        pki.ensure_cas(lives.ca, false).unwrap();
+        let files = pki.layout().pair(Purpose::Client, "app");
+        let common_name = "app".to_owned();
+        let validity = pki.validity(lives.leaf);
+        let leaf = Leaf { common_name, hosts: Vec::new(), purpose: Purpose::Client, validity };
+        pki.ensure_leaf(&files, &leaf, false).unwrap();
+        let old = context::certificates(&files.certificate).unwrap().remove(0);
+        pki.start_rotation(lives.ca).unwrap();
+        pki.sign_with(true).unwrap();
+        pki.renew(&files, &[], None).unwrap();
+        pki.end_rotation().unwrap();
+        let new = context::certificates(&files.certificate).unwrap().remove(0);
+        let names = find(&pki, "app").unwrap().names;
+        let mut found = pki.issued().unwrap();
+        found.retain(|info| names[0].covers(info));
+        found.sort_by_key(|info| pki.purpose(info).unwrap().is_some());
+        assert_eq!(found, [old.clone(), new]);
+        assert_eq!(find(&pki, &hex(&old.serial)).unwrap().certificates, [old]);
+    }
+}

@@ -1,0 +1,402 @@
+//! `etcd cert rotate-ca`: replaces the CAs without interrupting service.
+
+mod progress;
+mod review;
+
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+
+use crate::cert::command::{Args, ENDPOINTS, command, perform};
+use crate::cert::context::{self, Context, root_key_advice, timestamp};
+use crate::cert::report::{CommandError, Report};
+use etcd_base::args::flags;
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::hash::sha256;
+use etcd_base::types::hex::hex;
+use etcd_base::types::shell::shell_word;
+use etcd_command::Command;
+use etcd_installation::{CertTask, RotationStep};
+use etcd_pki::certs::{
+    Action, CertError, CertificateInfo, Layout, Lifetimes, Phase, Pki, Reason, Side, Step, Trusted,
+    Verdict, read, write_all,
+};
+use etcd_pki::issuer::{Addresses, Cluster, IssuerAddress, OtherIssuers, ensure_own};
+use progress::{MEMBER_PREFIX, View};
+
+flags! { FLAGS + [ENDPOINTS];
+    TIMEOUT: String = "timeout", "How long to wait for members.", placeholder("5m");
+    CA_TTL: String = "ca-ttl", "Validity of the new CAs.", placeholder("10y");
+    REVIEWED: String = "reviewed",
+        "Replace the CAs only if the certificates to renew are still those that `rotate-ca \
+         status` listed with this digest.", placeholder("DIGEST");
+    FORCE: bool = "force", "After --timeout, continue even if members or certificates are not ready.";
+}
+
+pub(crate) static COMMAND: Command = Command {
+    description: "\
+`start` creates new CAs and has members trust both the old and the new CAs. Once every member has
+reported that it trusts both, the new CAs sign, and every certificate is reissued: members do that
+by themselves, clients by `etcd cert renew` or with new copies of clients/*. `finish` drops the
+old CAs once no certificate in use depends on them. `abort` drops the new CAs instead. This
+machine's issuer must run meanwhile, and for `start` the old root key must be back in ca/root.key.
+Each command may be repeated. Other issuers get the new keys only with a new token, after
+`finish`.
+
+`status` lists every certificate that new CAs renew. After a theft, review that list before `start`.
+
+Clients that know only the old root are not locked out: servers also present the new CA cross-signed by
+the old root, and each root signs the next, which works for six rotations. Where that does not help,
+`start` refuses and names the clients that would be locked out.",
+    example: "cert rotate-ca start
+cert rotate-ca status
+cert rotate-ca finish",
+    flags: FLAGS,
+    run: Some(|_, parsed, env| perform(run, parsed, env)),
+    ..command("cert rotate-ca", "start|status|finish|abort [flags]", "Replaces the certificate authorities without downtime")
+};
+
+/// How long a CA rotation waits for the members if `--timeout` is not given.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
+    let [verb] = args.rest.as_slice() else {
+        return Err(CommandError::Usage(
+            "specify a subcommand: start, status, finish or abort".to_owned(),
+        ));
+    };
+    match verb.as_str() {
+        "status" => args.warn_of(&[*CA_TTL, *FORCE, *REVIEWED, *TIMEOUT], "on `status`"),
+        "finish" | "abort" => args.warn_of(&[*CA_TTL, *REVIEWED], "after `start`"),
+        _ => {}
+    }
+    let rotation = Rotation::of(args, context)?;
+    match verb.as_str() {
+        "start" => rotation.start(args),
+        "status" => rotation.status(),
+        "finish" => rotation.finish(),
+        "abort" => rotation.abort(),
+        other => {
+            let hint = "expected start, status, finish or abort";
+            Err(CommandError::Usage(format!("{other:?} is not known; {hint}")))
+        }
+    }
+}
+
+struct Rotation {
+    layout: Layout,
+    cluster: Cluster,
+    /// The `--endpoints` of this call, which the next step needs too.
+    endpoints_flag: String,
+    timeout: Duration,
+    force: bool,
+}
+
+impl Rotation {
+    fn of(args: &Args, context: &Context) -> Result<Self, CommandError> {
+        let layout = context::layout(args)?;
+        let packaged = Addresses::read(&layout)?.filter(|_| !args.is_given(&ENDPOINTS.spec));
+        let endpoints =
+            packaged.map_or_else(|| args.list(&ENDPOINTS), |packaged| packaged.endpoints);
+        // The issuer service normally creates its own client certificate, but may not have run yet.
+        ensure_own(&Pki::open(layout.clone(), context.now)?)?;
+        let timeout = args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
+        let endpoints_flag = if args.is_given(&ENDPOINTS.spec) {
+            format!(" --endpoints {}", shell_word(&endpoints.join(",")))
+        } else {
+            String::new()
+        };
+        let cluster = Cluster::of(&layout, endpoints);
+        let force = args.on(&FORCE);
+        Ok(Self { layout, cluster, endpoints_flag, timeout, force })
+    }
+
+    fn command(&self, step: RotationStep) -> String {
+        CertTask::RotateCas(step).command(self.layout.dir()) + &self.endpoints_flag
+    }
+
+    /// Locks the CA directory. Callers hold the lock only briefly, because the issuer needs it too.
+    fn open(&self) -> Result<Pki, CommandError> {
+        Ok(Pki::open(self.layout.clone(), unix_time())?)
+    }
+
+    fn start(&self, args: &Args) -> Result<Report, CommandError> {
+        let life = args.ttl(&CA_TTL)?;
+        let life = life.unwrap_or(Lifetimes::default().ca);
+        let mut steps = {
+            let pki = self.open()?;
+            pki.start_rotation(life)?;
+            publish(&pki)?
+        };
+        let trusted = self.open()?.trusted()?;
+        let mut report = Report::default();
+        if trusted.phase == Phase::Trusting {
+            self.wait("trust the new CAs", |view| view.missing(false))?;
+            for (url, error) in context::sync_issuers(&self.layout)?.unreached {
+                report.warn(format!(
+                    "the issuer at {url} is unreachable ({error}); machines that recently got a \
+                     certificate from that issuer must join again with a new token"
+                ));
+            }
+            let status = self.command(RotationStep::Status);
+            review::approve(&self.open()?, args.get(&REVIEWED), &status, &mut report)?;
+        } else {
+            args.warn_of(&[*REVIEWED], "once the new CAs sign");
+        }
+        let pki = self.open()?;
+        steps.extend(publish(&pki)?);
+        steps.extend(reissue(&pki, &mut report)?);
+        drop(pki);
+        report.steps(&last_of_each(steps));
+        let trusted = self.open()?.trusted()?;
+        report.say(format!("\nThe new CAs sign from now on (generation {}).", trusted.generation));
+        report.set("phase", trusted.phase.as_str().into());
+        report.set("generation", trusted.generation.into());
+        report.next(&[
+            "members now renew their certificates by themselves; copy the new files listed above \
+             to the clients that use them. All clients should also get the new ca.crt, but that \
+             is not urgent"
+                .to_owned(),
+            format!(
+                "see which certificates still use the old CAs: {}",
+                self.command(RotationStep::Status)
+            ),
+            format!("then drop the old CAs: {}", self.command(RotationStep::Finish)),
+        ]);
+        Ok(report)
+    }
+
+    fn finish(&self) -> Result<Report, CommandError> {
+        let trusted = self.open()?.trusted()?;
+        match trusted.phase {
+            Phase::Settled => return self.settled(),
+            Phase::Trusting => {
+                let start = self.command(RotationStep::Start);
+                let hint = format!("`{start}` continues the CA rotation, and `abort` cancels it");
+                return Err(CommandError::Failed(format!(
+                    "the old CAs still sign certificates, so they cannot be dropped; {hint}"
+                )));
+            }
+            Phase::Reissuing => {
+                self.wait("have stopped using the old CAs", |view| view.missing(true))?;
+            }
+            Phase::Finishing => {}
+        }
+        self.end("The old CAs are no longer trusted, and their keys are gone", None)
+    }
+
+    fn abort(&self) -> Result<Report, CommandError> {
+        let trusted = self.open()?.trusted()?;
+        match trusted.phase {
+            Phase::Settled => return self.settled(),
+            Phase::Finishing => {
+                let hint =
+                    format!("finish the CA rotation: {}", self.command(RotationStep::Finish));
+                return Err(CommandError::Failed(format!("the old CAs are gone already; {hint}")));
+            }
+            Phase::Trusting => {}
+            Phase::Reissuing => {
+                let pki = self.open()?;
+                pki.sign_with(false)?;
+                publish(&pki)?;
+                reissue(&pki, &mut Report::default())?;
+            }
+        }
+        self.wait("have stopped using the new CAs", View::shows_others)?;
+        self.end("The new CAs were discarded, and their keys are gone", None)
+    }
+
+    /// Handles `finish` or `abort` when no rotation is in progress, completing an interrupted
+    /// earlier run.
+    fn settled(&self) -> Result<Report, CommandError> {
+        let next = format!("begin a replacement: {}", self.command(RotationStep::Start));
+        self.end("No CA is being replaced", Some(next))
+    }
+
+    fn end(&self, done: &str, next: Option<String>) -> Result<Report, CommandError> {
+        let pki = self.open()?;
+        let own = pki.layout();
+        let mut before = vec![(own.root(), read(&own.root())?)];
+        for side in Side::ALL {
+            for path in [own.ca(side), own.revocations(side)] {
+                let text = read(&path)?;
+                before.push((path, text));
+            }
+        }
+        let was_replaced = matches!(pki.trusted()?.phase, Phase::Reissuing | Phase::Finishing);
+        let trusted = pki.end_rotation()?;
+        let mut steps = publish(&pki)?;
+        for (path, text) in before {
+            let step = steps.iter_mut().find(|step| step.path == path);
+            // `end_rotation` has already rewritten these files, so `publish` reports them as kept.
+            if let Some(step) = step.filter(|step| step.action == Action::Kept)
+                && read(&path)? != text
+            {
+                step.action = Action::Replaced;
+            }
+        }
+        let mut report = Report::default();
+        report.steps(&last_of_each(steps));
+        report.say(format!("\n{done} (generation {}).", trusted.generation));
+        report.set("phase", trusted.phase.as_str().into());
+        report.set("generation", trusted.generation.into());
+        if was_replaced {
+            report
+                .say("The root CA has a new key. Saved copies of the old root key no longer work.");
+        }
+        let mut next = Vec::from_iter(next.or_else(|| root_key_advice(&self.layout)));
+        for url in if was_replaced { OtherIssuers::read(&self.layout)? } else { Vec::new() } {
+            next.push(format!(
+                "the issuer at {url} has only the old CA keys; if that machine is still trusted, \
+                 run `{}` here, and then {} on that machine to give it the new keys",
+                CertTask::ADD_ISSUER.command(self.layout.dir()),
+                CertTask::Join { token: "TOKEN" }.elsewhere(self.layout.dir())
+            ));
+        }
+        report.next(&next);
+        Ok(report)
+    }
+
+    fn status(&self) -> Result<Report, CommandError> {
+        let view = self.view()?;
+        let mut report = Report::default();
+        let Trusted { generation, phase } = view.trusted;
+        let summary = match phase {
+            Phase::Settled => "no CA is being replaced",
+            Phase::Trusting => "old and new CAs are trusted, the old CAs sign certificates",
+            Phase::Reissuing => "old and new CAs are trusted, the new CAs sign certificates",
+            Phase::Finishing => {
+                "the CA rotation is finishing: the new CAs are replacing the old \
+                CAs"
+            }
+        };
+        report.say(format!("{summary} (generation {generation})"));
+        report.set("phase", phase.as_str().into());
+        report.set("generation", generation.into());
+        let mut members = Vec::new();
+        for member in view.members.iter().flatten() {
+            let state = member.blocker.clone().unwrap_or_else(|| "ready".to_owned());
+            report.say(format!("  member {:x} {:?}: {state}", member.id, member.name));
+            let id = format!("{:x}", member.id);
+            members
+                .push(json!({"id": id, "name": member.name, "generation": member.generation, "state": state}));
+        }
+        report.set("members", members.into());
+        if let Err(error) = &view.members {
+            report.warn(format!("the member list is unavailable: {error}"));
+        }
+        for info in &view.outstanding {
+            report.say(format!("  to be renewed: {}", describe(info)));
+        }
+        let serials: Vec<_> = view.outstanding.iter().map(|info| hex(&info.serial)).collect();
+        report.set("outstanding", serials.into());
+        review::show(&self.open()?, &self.command(RotationStep::Start), &mut report)?;
+        Ok(report)
+    }
+
+    /// Polls until `missing` lists nothing that blocks the CA rotation. After the timeout it fails,
+    /// or continues under `--force`.
+    fn wait(&self, what: &str, missing: impl Fn(&View) -> Vec<String>) -> Result<(), CommandError> {
+        let deadline = Instant::now() + self.timeout;
+        let mut last_missing = Vec::new();
+        loop {
+            let missing = missing(&self.view()?);
+            if missing.is_empty() {
+                return Ok(());
+            }
+            if Instant::now() >= deadline {
+                let list = missing.join("\n  ");
+                let gone = if missing.iter().any(|one| one.starts_with(MEMBER_PREFIX)) {
+                    " (a member that is gone for good: etcdctl member replace ID --peer-urls=URL, or etcdctl \
+                     member remove ID)"
+                } else {
+                    ""
+                };
+                if self.force {
+                    eprintln!(
+                        "continuing because of --force, although the following are not ready:\n  \
+                         {list}"
+                    );
+                    return Ok(());
+                }
+                return Err(CommandError::Failed(format!(
+                    "not all members and clients are known to {what}:\n  {list}\nfix that{gone} \
+                     and repeat the command; --timeout waits longer, and --force continues \
+                     without them"
+                )));
+            }
+            if missing != last_missing {
+                eprintln!("waiting for:\n  {}", missing.join("\n  "));
+                last_missing = missing;
+            }
+            context::block_on(async { tokio::time::sleep(POLL_INTERVAL).await })?;
+        }
+    }
+
+    fn view(&self) -> Result<View, CommandError> {
+        let members = context::block_on(self.cluster.members())?;
+        View::read(&self.open()?, members)
+    }
+}
+
+fn describe(info: &CertificateInfo) -> String {
+    let serial = hex(&info.serial);
+    let until = timestamp(info.not_after);
+    format!("certificate {serial} of {:?}, until {until}", info.name())
+}
+
+/// Writes this machine's trusted CA files and the root pin in each `issuer.json`, after renewing
+/// the issuer's own certificates.
+fn publish(pki: &Pki) -> Result<Vec<Step>, CommandError> {
+    ensure_own(pki)?;
+    let mut steps = pki.publish()?;
+    let own = pki.layout();
+    let nodes = std::fs::read_dir(own.nodes_dir()).into_iter().flatten().flatten();
+    let nodes = nodes.map(|node| own.in_dir(&node.path()).issuer()).filter(|path| path.is_file());
+    for path in std::iter::once(own.issuer()).chain(nodes) {
+        let Some(known) = IssuerAddress::read(&path)? else { continue };
+        let roots = CertificateInfo::from_pem("the root", &pki.roots()?)?;
+        let root = roots.first().map(|info| sha256(&info.spki)).unwrap_or_default();
+        let generation = pki.trusted()?.generation;
+        let new = IssuerAddress { issuers: known.issuers.clone(), root, generation };
+        let action = if new == known { Action::Kept } else { Action::Replaced };
+        write_all(&[new.file(&path, pki.owner())])?;
+        let what = "the URLs of the issuers that renew certificates".to_owned();
+        steps.push(Step { path, action, what });
+    }
+    Ok(steps)
+}
+
+/// Reissues the certificates stored here for clients and other machines; a running server renews
+/// its own.
+fn reissue(pki: &Pki, report: &mut Report) -> Result<Vec<Step>, CommandError> {
+    let mut steps = Vec::new();
+    for (stem, files) in pki.layout().leaves() {
+        let is_old =
+            matches!(pki.judge(&files, &[])?, Verdict::Replace(Reason::OtherCa | Reason::Expired));
+        if !is_old || !stem.contains('/') {
+            continue;
+        }
+        match pki.renew(&files, &[], None) {
+            Ok(done) => steps.extend(done),
+            // It stays among the certificates that `finish` waits for.
+            Err(error @ CertError::Content { .. }) => report.warn(error.to_string()),
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(steps)
+}
+
+/// Keeps one report line per file, preferring one that reports a change over `Kept`.
+fn last_of_each(steps: Vec<Step>) -> Vec<Step> {
+    let mut found: Vec<Step> = Vec::new();
+    for step in steps {
+        match found.iter_mut().find(|known| known.path == step.path) {
+            Some(known) if step.action != Action::Kept => *known = step,
+            Some(_) => {}
+            None => found.push(step),
+        }
+    }
+    found
+}

@@ -1,0 +1,298 @@
+//! `etcd cert token`: creates, lists and revokes join tokens.
+
+use std::time::Duration;
+
+use serde_json::json;
+use zeroize::Zeroizing;
+
+use crate::cert::command::{Args, command, perform};
+use crate::cert::context::{self, Context, short_duration, timestamp};
+use crate::cert::report::{CommandError, Report};
+use crate::machine::Machine;
+use etcd_base::args::{Flag, flags, octal};
+use etcd_base::types::go_formats;
+use etcd_base::types::hash::sha256;
+use etcd_base::types::hex::hex;
+use etcd_base::types::url::Url;
+use etcd_command::Command;
+use etcd_installation::{Advice, CertTask, Installation};
+use etcd_net::transport::{TlsError, random};
+use etcd_pki::certs::{Layout, Pki, Side, check_name, full_name, host_name, own_names};
+use etcd_pki::issuer::{Addresses, PORT, Record, Role, Token, Tokens};
+
+flags! { FLAGS;
+    ROLE: String = "role", "Whether the machine joins as a member or as a client.", placeholder("member|client");
+    NAME: String = "name", "Name of the member or client, as it appears in its certificates.", placeholder("NAME");
+    TTL: String = "ttl", "How long the token is valid.", placeholder("30m");
+    USES: String = "uses", "How many clients may use the token. A member's token works once.", placeholder("1");
+    ISSUER: Vec<String> = "issuer",
+        "URLs of the issuer. Default: port 2382 at the local member's address or, without a \
+         local member, at this machine's host name.", placeholder("URL,…");
+    SAN: Vec<String> = "san",
+        "Extra host names and addresses, besides NAME, that the member's certificates may have.",
+        placeholder("NAME,…");
+    CAN_ISSUE: bool = "can-issue",
+        "Also give the new member the keys of the issuing CAs, so that certificates can still be \
+         issued and renewed if this machine is lost.";
+    STANDBY: bool = "standby", "Join as a standby: a learner that is never promoted, for \
+        disaster recovery.";
+}
+
+pub(crate) static COMMAND: Command = Command {
+    description: "\
+A token allows one machine (or --uses clients) to get a certificate for NAME from the issuer. The
+token holds the issuer's address, the fingerprint of the root CA, and a secret, of which the
+issuer keeps only a hash. The token is printed on standard output, and instructions for its use on
+standard error.",
+    example: "cert token create --role member --name db2 --can-issue
+cert token create --role client --name backup --ttl 1d
+cert token list
+cert token revoke 59165c9df9e88ebb",
+    flags: FLAGS,
+    run: Some(|_, parsed, env| perform(run, parsed, env)),
+    ..command(
+        "cert token",
+        "create|list|revoke ID [flags]",
+        "Manages tokens that let machines join",
+    )
+};
+
+const DEFAULT_TTL: Duration = Duration::from_secs(30 * 60);
+/// Upper limit of `--uses`.
+const MAX_USES: u32 = 1000;
+
+impl From<TlsError> for CommandError {
+    fn from(error: TlsError) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
+    match args.rest.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
+        ["create"] => create(args, context),
+        ["list"] => {
+            args.warn_of(FLAGS, "on `list`");
+            list(args, context)
+        }
+        ["revoke", id] => {
+            args.warn_of(FLAGS, "on `revoke`");
+            revoke(args, context, id)
+        }
+        _ => {
+            let hint = "specify a subcommand: etcd cert token create|list|revoke ID";
+            Err(CommandError::Usage(hint.to_owned()))
+        }
+    }
+}
+
+fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
+    let needed = |flag: &Flag<String>| {
+        args.get(flag).ok_or_else(|| CommandError::Usage(format!("--{} is needed", flag.name)))
+    };
+    let role = needed(&ROLE)?;
+    let role = Role::parse(role).ok_or_else(|| {
+        CommandError::Usage(format!("--role must be member or client, not {role:?}"))
+    })?;
+    let name = needed(&NAME)?.to_owned();
+    check_name(&name)?;
+    let life = args.ttl(&TTL)?.unwrap_or(DEFAULT_TTL);
+    let uses = uses(args, role)?;
+    if role == Role::Client {
+        args.warn_of(&[*SAN], "with --role client");
+    }
+    let can_issue = args.on(&CAN_ISSUE);
+    let standby = args.on(&STANDBY);
+    if let Some(flag) =
+        [&CAN_ISSUE, &STANDBY].iter().find(|flag| args.on(flag) && role != Role::Member)
+    {
+        return Err(CommandError::Usage(format!("--{} works only with --role member", flag.name)));
+    }
+    let pki = Pki::open(context::layout(args)?, context.now)?;
+    let own = Addresses::read(pki.layout())?.or_else(|| configured(pki.layout(), context));
+    let issuers = match args.list(&ISSUER) {
+        given if given.is_empty() => context::issuers(given, own_url(own.as_ref(), role)?)?,
+        given => context::issuers(given, String::new())?,
+    };
+    pki.ca(Side::Client)?;
+    let root = context::pin(pki.layout())?;
+    let id = hex(&random::<8>()?);
+    let secret = Zeroizing::new(random::<32>()?.to_vec());
+    let expires = context.now.saturating_add(life).as_secs();
+    let record = Record {
+        id: id.clone(),
+        secret_sha256: hex(&sha256(&secret)),
+        role,
+        name: name.clone(),
+        hosts: context::sans(args, &SAN)?,
+        expires,
+        uses_left: uses,
+        address: None,
+        keys: Vec::new(),
+        member: None,
+        revoked: false,
+        can_issue,
+        standby,
+    };
+    let tokens = Tokens::beside(&pki.layout().ca_dir());
+    tokens.sweep(&pki, context.now)?;
+    tokens.write(&pki, &record)?;
+    let token = Token { issuers, root, id, secret, role, name, can_issue, standby, prepared: None };
+    Ok(describe(&token, &record, &context::installation(pki.layout(), context)))
+}
+
+/// The report of a new token, with what to do next.
+fn describe(token: &Token, record: &Record, installation: &Installation) -> Report {
+    let Token { issuers, id, role, can_issue, .. } = token;
+    let text = token.to_text();
+    let role = *role;
+    let can_issue = *can_issue;
+    let uses = record.uses_left;
+    let expires = record.expires;
+    let mut report = Report::default();
+    report.say(&text);
+    report.set("token", text.clone().into());
+    report.set("id", id.clone().into());
+    report.set("role", role.as_str().into());
+    report.set("name", record.name.clone().into());
+    report.set("uses", uses.into());
+    report.set("can_issue", can_issue.into());
+    report.set("standby", record.standby.into());
+    report.set("expires", expires.into());
+    let urls: Vec<String> = issuers.iter().map(ToString::to_string).collect();
+    report.set("issuers", urls.clone().into());
+    // Notes go to standard error, so that standard output holds only the token.
+    report.note(format!(
+        "token {id} for {} {:?}, valid until {}; keep the token secret, it cannot be shown again",
+        role.as_str(),
+        record.name,
+        timestamp(expires.cast_signed())
+    ));
+    let now = if installation.is_packaged() && role == Role::Member { " --now" } else { "" };
+    let start = Advice::StartIssuer { listen: None }.instruction(installation);
+    report.note_next(&[
+        format!("on the new machine:  {}{now}", CertTask::Join { token: &text }.without_dir()),
+        format!(
+            "the issuer must be reachable from the new machine at {}; if the issuer is not \
+             running, {start}",
+            urls.join(", ")
+        ),
+    ]);
+    report
+}
+
+/// The issuer's addresses by the member's settings, if those say more than the host name does.
+fn configured(layout: &Layout, context: &Context) -> Option<Addresses> {
+    let config = Machine::find(layout.clone(), None, context).ok()?.config().ok()?;
+    let addresses = Addresses::of_member(&config);
+    let url = Url::parse(addresses.advertise.first()?).ok()?;
+    let host = super::init::named_host(&url)?;
+    (!own_names().contains(&host)).then_some(addresses)
+}
+
+/// Where this machine's issuer is reached: beside the member, or else by the host name.
+fn own_url(addresses: Option<&Addresses>, role: Role) -> Result<String, CommandError> {
+    match addresses.map(|addresses| addresses.advertise.first()) {
+        Some(Some(url)) => Ok(url.clone()),
+        Some(None) if role == Role::Member => {
+            let text = "this member runs on localhost, where no other machine can reach it; give the member \
+             a network address (the member keeps its data)";
+            Err(CommandError::Repairable(text.to_owned(), CertTask::SetAddress))
+        }
+        Some(None) => Ok(format!("https://127.0.0.1:{PORT}")),
+        None => {
+            let own = full_name().or_else(host_name).unwrap_or_else(|| "localhost".to_owned());
+            Ok(format!("https://{own}:{PORT}"))
+        }
+    }
+}
+
+fn uses(args: &Args, role: Role) -> Result<u32, CommandError> {
+    let Some(text) = args.get(&USES) else { return Ok(1) };
+    octal::warn("--uses", text);
+    let uses = go_formats::parse_uint(text, 0).ok().and_then(|uses| u32::try_from(uses).ok());
+    let uses = uses.filter(|uses| (1..=MAX_USES).contains(uses));
+    let uses = uses.ok_or_else(|| {
+        CommandError::Usage(format!("--uses must be 1 to {MAX_USES}, not {text:?}"))
+    })?;
+    if role == Role::Member && uses > 1 {
+        let hint = "a member's token has one use, because each member has its own name; create a \
+            token for each member";
+        return Err(CommandError::Usage(hint.to_owned()));
+    }
+    Ok(uses)
+}
+
+fn list(args: &Args, context: &Context) -> Result<Report, CommandError> {
+    let pki = Pki::open(context::layout(args)?, context.now)?;
+    let records = Tokens::beside(&pki.layout().ca_dir()).all()?;
+    let mut report = Report::default();
+    let mut lines =
+        vec![["ID", "ROLE", "NAME", "USES", "EXPIRES", "LEFT", "STATE"].map(str::to_owned)];
+    for record in &records {
+        let left = record.expires.cast_signed() - context.seconds();
+        lines.push([
+            record.id.clone(),
+            record.role.as_str().to_owned()
+                + if record.can_issue { ",issuer" } else { "" }
+                + if record.standby { ",standby" } else { "" },
+            record.name.clone(),
+            record.uses_left.to_string(),
+            timestamp(record.expires.cast_signed()),
+            short_duration(left),
+            record.state(context.now).to_owned(),
+        ]);
+    }
+    report.columns(&lines);
+    let entry = |record: &Record| {
+        json!({
+            "id": record.id,
+            "role": record.role.as_str(),
+            "name": record.name,
+            "can_issue": record.can_issue,
+            "standby": record.standby,
+            "uses_left": record.uses_left,
+            "expires": record.expires,
+            "state": record.state(context.now),
+            "member_id": record.member.map(|(id, _)| format!("{id:x}")),
+        })
+    };
+    report.set("tokens", records.iter().map(entry).collect());
+    Ok(report)
+}
+
+fn revoke(args: &Args, context: &Context, id: &str) -> Result<Report, CommandError> {
+    let pki = Pki::open(context::layout(args)?, context.now)?;
+    let tokens = Tokens::beside(&pki.layout().ca_dir());
+    let Some(mut record) = tokens.find(id)? else {
+        return Err(CommandError::Failed(format!(
+            "there is no token {id:?}; `{}` lists all tokens",
+            CertTask::ListTokens.command(pki.layout().dir())
+        )));
+    };
+    let mut report = Report::default();
+    let whose = format!("token {id} for {} {:?}", record.role.as_str(), record.name);
+    report.set("revoked", id.into());
+    report.set("changed", (!record.revoked).into());
+    if record.revoked {
+        report.say(format!("kept      {whose} was revoked already"));
+    } else {
+        // A revoked join token's record is marked, not deleted, so that revoking can be repeated
+        // and `token list` still shows it.
+        record.revoked = true;
+        tokens.write(&pki, &record)?;
+        report.say(format!("revoked   {whose}"));
+    }
+    if record.can_issue && !record.keys.is_empty() {
+        report.warn(
+            "the machine that used the token has the keys of the issuing CAs; only `etcd cert \
+             rotate-ca` invalidates those keys",
+        );
+    }
+    if !record.keys.is_empty() {
+        report.next(&[format!(
+            "certificates that were issued for the token stay valid; to revoke them: {}",
+            CertTask::Revoke { serial: &record.name }.command(pki.layout().dir())
+        )]);
+    }
+    Ok(report)
+}

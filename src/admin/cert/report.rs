@@ -1,0 +1,310 @@
+//! The output of an `etcd cert` command, as text or as JSON.
+
+use std::ffi::OsString;
+use std::fmt::Write as _;
+use std::path::Path;
+
+use serde_json::{Map, Value, json};
+
+use super::command::{OUTPUT, WRITE_OUT};
+use etcd_base::args::{Dialect, SyntaxErrorKind, Token, Tokenizer};
+use etcd_command::guard::{GuardError, Plan};
+use etcd_config::Exit;
+use etcd_installation::CertTask;
+use etcd_pki::certs::{Action, CertError, Step};
+
+/// Exit code for an invalid command line.
+pub(crate) const USAGE_EXIT_CODE: i32 = 2;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Output {
+    Text,
+    Json,
+}
+
+impl Output {
+    pub(crate) fn of(value: Option<&str>) -> Result<Self, String> {
+        match value {
+            None | Some("text" | "simple") => Ok(Self::Text),
+            Some("json") => Ok(Self::Json),
+            Some(other) => Err(format!("--output must be text or json, not {other:?}")),
+        }
+    }
+
+    /// Takes `--output`, `--write-out` and `-w` out of a command line that may not parse. Returns the
+    /// format and the other words.
+    pub(crate) fn split(words: &[OsString]) -> Result<(Self, Vec<OsString>), String> {
+        let mut output = Self::Text;
+        let mut others = Vec::new();
+        let words = with_format_separated(words);
+        let mut tokens = Tokenizer::new(Dialect::Go, &words);
+        while let Some(token) = tokens.next_token([OUTPUT.spec, WRITE_OUT.spec].as_slice()) {
+            match token {
+                Ok(Token::Flag { value, .. }) => output = Self::of(Some(&value))?,
+                Ok(Token::Argument(word)) => others.push(word),
+                Ok(Token::Separator) => others.push("--".into()),
+                Err(error) if error.kind == SyntaxErrorKind::MissingValue => {
+                    return Err(error.message);
+                }
+                Err(error) => others.push(error.word),
+            }
+        }
+        Ok((output, others))
+    }
+
+    /// The format for a usage error.
+    pub(crate) fn requested(words: &[OsString]) -> Self {
+        Self::split(words).map_or(Self::Text, |(output, _)| output)
+    }
+}
+
+/// Rewrites etcdctl's `-wjson`, which in the server's syntax would be the name of a flag.
+pub(crate) fn with_format_separated(words: &[OsString]) -> Vec<OsString> {
+    let separated =
+        |word: &OsString| if word == "-wjson" { "-w=json".into() } else { word.clone() };
+    words.iter().map(separated).collect()
+}
+
+/// A command's output. Commands fill in both the text and the JSON form.
+#[derive(Debug, Default)]
+pub(crate) struct Report {
+    text: String,
+    json: Map<String, Value>,
+    warnings: Vec<String>,
+    notes: String,
+    pub(crate) code: i32,
+}
+
+impl Report {
+    /// The report of a dry run.
+    pub(crate) fn preview(plan: &Plan) -> Self {
+        let mut report = Self::default();
+        report.say(format!("{}\nNothing was changed.", plan.text()).trim_start());
+        report.set("plan", plan.json());
+        report.set("changed", false.into());
+        report
+    }
+
+    /// Adds a line to the text output.
+    pub(crate) fn say(&mut self, line: impl AsRef<str>) {
+        // Writing to a string cannot fail.
+        let _ = writeln!(self.text, "{}", line.as_ref());
+    }
+
+    /// Sets a field of the JSON output.
+    pub(crate) fn set(&mut self, name: &str, value: Value) {
+        self.json.insert(name.to_owned(), value);
+    }
+
+    /// Adds a warning: on standard error for text, in `warnings` for JSON.
+    pub(crate) fn warn(&mut self, line: impl Into<String>) {
+        self.warnings.push(line.into());
+    }
+
+    /// Adds a line to standard error, for commands whose standard output is meant to be captured.
+    pub(crate) fn note(&mut self, line: impl AsRef<str>) {
+        // Writing to a string cannot fail.
+        let _ = writeln!(self.notes, "{}", line.as_ref());
+    }
+
+    /// Reports which files were created, replaced or kept.
+    pub(crate) fn steps(&mut self, steps: &[Step]) {
+        let widest = steps.iter().map(|step| step.path.display().to_string().len()).max();
+        let widest = widest.unwrap_or_default();
+        for step in steps {
+            let path = step.path.display().to_string();
+            let action = step.action.as_str();
+            self.say(format!("{action:8}  {path:widest$}  {}", step.what));
+        }
+        let of = |step: &Step| {
+            json!({
+                "path": step.path.display().to_string(),
+                "action": step.action.as_str(),
+                "what": step.what,
+            })
+        };
+        self.set("files", steps.iter().map(of).collect());
+        let changed = steps.iter().any(|step| step.action != Action::Kept);
+        self.set("changed", changed.into());
+    }
+
+    /// Adds a table, each column as wide as its widest cell.
+    pub(crate) fn columns<const N: usize>(&mut self, lines: &[[String; N]]) {
+        let mut widths = [0; N];
+        for line in lines {
+            for (width, cell) in widths.iter_mut().zip(line) {
+                *width = cell.chars().count().max(*width);
+            }
+        }
+        for line in lines {
+            let cells = line.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}"));
+            self.say(cells.collect::<Vec<_>>().join("  ").trim_end());
+        }
+    }
+
+    /// Like [`Self::next`], but prints the suggested next steps on standard error.
+    pub(crate) fn note_next(&mut self, lines: &[String]) {
+        for line in lines {
+            self.note(line);
+        }
+        self.set_next(lines);
+    }
+
+    fn set_next(&mut self, lines: &[String]) {
+        self.set("next", lines.iter().map(|line| Value::from(line.as_str())).collect());
+    }
+
+    /// Adds the commands that the operator should run next to the report.
+    pub(crate) fn next(&mut self, lines: &[String]) {
+        if !lines.is_empty() {
+            self.say("\nNext:");
+        }
+        for line in lines {
+            self.say(format!("  {}", line.replace('\n', "\n  ")));
+        }
+        self.set_next(lines);
+    }
+
+    /// Renders the report into standard output, standard error and an exit code.
+    pub(crate) fn finish(mut self, output: Output) -> Exit {
+        let warnings = self.warnings.iter().map(|line| format!("warning: {line}\n"));
+        let stderr: String = warnings.chain([self.notes.clone()]).collect();
+        match output {
+            Output::Text => Exit { code: self.code, stdout: self.text, stderr },
+            Output::Json => {
+                if !self.warnings.is_empty() {
+                    self.set("warnings", self.warnings.clone().into());
+                }
+                let stdout = format!("{:#}\n", Value::Object(self.json));
+                Exit { code: self.code, stdout, stderr: String::new() }
+            }
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) enum CommandError {
+    /// The command line is invalid.
+    Usage(String),
+    Failed(String),
+    /// A failure that a new token from a member repairs.
+    NeedsToken(String),
+    /// A failure, and what repairs it in the command's certificate directory.
+    Repairable(String, CertTask<'static>),
+    /// The configuration loader ended the command with its own output, such as an error or help.
+    Ended(Exit),
+}
+
+impl From<CertError> for CommandError {
+    fn from(error: CertError) -> Self {
+        let task = match error {
+            CertError::Ended { .. } => CertTask::ReplaceExpiredCas,
+            CertError::ShutOut { .. } => CertTask::RenewNow { name: "NAME" },
+            _ => return Self::Failed(error.to_string()),
+        };
+        Self::Repairable(error.to_string(), task)
+    }
+}
+
+impl From<etcd_pki::certs::InvalidCertificate> for CommandError {
+    fn from(error: etcd_pki::certs::InvalidCertificate) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+impl From<etcd_pki::issuer::IssuerError> for CommandError {
+    fn from(error: etcd_pki::issuer::IssuerError) -> Self {
+        match error {
+            etcd_pki::issuer::IssuerError::Certs(error) => error.into(),
+            error => Self::Failed(error.to_string()),
+        }
+    }
+}
+
+impl From<etcd_storage::StorageError> for CommandError {
+    fn from(error: etcd_storage::StorageError) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+impl From<etcd_backup::BackupError> for CommandError {
+    fn from(error: etcd_backup::BackupError) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+impl From<etcd_cluster::startup::RejoinError> for CommandError {
+    fn from(error: etcd_cluster::startup::RejoinError) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+impl From<etcd_installation::EditError> for CommandError {
+    fn from(error: etcd_installation::EditError) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+impl From<GuardError> for CommandError {
+    fn from(error: GuardError) -> Self {
+        match error {
+            GuardError::UnknownHarm(_) => Self::Usage(error.to_string()),
+            GuardError::Refused(_) | GuardError::Declined => Self::Failed(error.to_string()),
+        }
+    }
+}
+
+impl CommandError {
+    /// The `outcome` of a command, followed by why the server refuses the settings.
+    pub(crate) fn of_settings(outcome: &str, exit: &Exit) -> Self {
+        Self::Failed(format!("{outcome}: {}", config_errors(&exit.stderr)))
+    }
+
+    pub(crate) fn with_advice(self, pki_dir: &Path) -> Self {
+        match self {
+            Self::Repairable(message, task) => {
+                Self::Failed(format!("{message}: {}", task.command(pki_dir)))
+            }
+            other => other,
+        }
+    }
+
+    pub(crate) fn finish(self, program: &str, output: Output) -> Exit {
+        let needs_token = matches!(self, Self::NeedsToken(_));
+        let (code, message) = match self {
+            // The server's usage text does not mention the command's own flags.
+            Self::Ended(exit) if output == Output::Text && exit.code == USAGE_EXIT_CODE => {
+                let stderr = format!("{}hint: `{program} --help` lists the flags\n", exit.stderr);
+                return Exit { stderr, ..exit };
+            }
+            Self::Ended(exit) if output == Output::Text || exit.code == 0 => return exit,
+            Self::Ended(exit) => (exit.code, config_errors(&exit.stderr)),
+            Self::Usage(message) => (USAGE_EXIT_CODE, message),
+            Self::Failed(message) | Self::NeedsToken(message) | Self::Repairable(message, _) => {
+                (1, message)
+            }
+        };
+        let stdout = match output {
+            Output::Text => String::new(),
+            Output::Json if needs_token => {
+                format!("{:#}\n", json!({ "error": message, "needs_token": true }))
+            }
+            Output::Json => format!("{:#}\n", json!({ "error": message })),
+        };
+        Exit { code, stdout, stderr: format!("{program}: {message}\n") }
+    }
+}
+
+/// Extracts the `error` fields from the configuration loader's JSON log lines. For other output
+/// returns the first line, since the rest is the usage text.
+fn config_errors(lines: &str) -> String {
+    let error_of = |line: &str| {
+        let line: Value = serde_json::from_str(line).ok()?;
+        Some(line.get("error")?.as_str()?.to_owned())
+    };
+    let config_errors: Vec<String> = lines.lines().filter_map(error_of).collect();
+    if config_errors.is_empty() {
+        return lines.lines().next().unwrap_or_default().to_owned();
+    }
+    config_errors.join("; ")
+}

@@ -1,0 +1,27 @@
+//! The commands of `etcd` that administer a machine and its certificates.
+//!
+//! [`daemon`] lists every command of `etcd`. [`cert`] works on a certificate directory, [`machine`]
+//! changes a machine's part in a cluster, [`config`] shows and changes its settings, and
+//! [`preflight`] checks whether it can replace a Go etcd. `etcdctl doctor` reuses their checks.
+//!
+//! The feature `tools` adds what reads backups and stopped members, such as `etcd recover`.
+#![cfg_attr(
+    not(feature = "tools"),
+    expect(
+        dead_code,
+        reason = "some functions are for the tools; the default build finds unused code"
+    )
+)]
+
+pub mod application;
+pub mod cert;
+pub mod checklist;
+pub mod config;
+pub mod daemon;
+pub mod daemon_help;
+pub mod key_advice;
+pub mod label_pods;
+pub mod machine;
+pub mod preflight;
+pub mod reload;
+pub mod user_certificate;

@@ -1,0 +1,343 @@
+//! `etcd join TOKEN`: obtains certificates from the issuer and, for a member, joins the
+//! cluster.
+
+use std::io::{self, BufRead as _, BufReader, Read};
+
+use crate::cert::command::{ADDRESS, Args, KEY_TYPE, NOW, SAN, command, perform_as};
+use crate::cert::context::{self, Context};
+use crate::cert::report::{CommandError, Report};
+use crate::machine::Machine;
+use crate::machine::applications::{self, Registration};
+use crate::machine::enrolment::{Enrolment, NewKeys, Root, other_root};
+use crate::machine::joined::{Joined, certificate_problem, kept};
+use crate::machine::local_member::CONFIG_FILE;
+use crate::machine::member::Member;
+use crate::machine::other_member::Setup;
+use crate::user_certificate::Login;
+use etcd_base::args::{Flag, Spec, flags};
+use etcd_base::files::Resolved;
+use etcd_base::types::url::Url;
+use etcd_command::Command;
+use etcd_command::guard::{ACCEPT_LOSS, DRY_RUN, Harm, Plan, YES};
+use etcd_config::MemberFile;
+use etcd_installation::{Advice, CertTask};
+use etcd_pki::certs::{Layout, Purpose, Step, check_name};
+use etcd_pki::issuer::{Role, Token};
+
+flags! { pub(crate) FLAGS + [ADDRESS, NOW, SAN, KEY_TYPE, CONFIG_FILE, DRY_RUN, YES, ACCEPT_LOSS];
+    TOKEN_FILE: String = "token-file",
+        "Read the token from this file, so that `ps` does not show it. To read standard input, \
+         pass `-` as TOKEN.", placeholder("FILE");
+    CLIENT_URL: String = "client-url",
+        "Client URLs of the member. Default: this machine's address, port 2379.", placeholder("URL,…");
+    PEER_URL: String = "peer-url",
+        "Peer URLs of the member. Default: this machine's address, port 2380.", placeholder("URL,…");
+    CONFIG_OUT: String = "config-out", "The same as --config-file.", placeholder("FILE");
+    ENCRYPTION_KEY: String = "encryption-key",
+        "Master key for encryption at rest. Required if the cluster encrypts its data.",
+        placeholder("FILE");
+    DATA_DIR: String = "data-dir", "Where the member keeps its data.", placeholder("DIR");
+    TIMEOUT: String = "timeout",
+        "Timeout for each step: reaching the issuer, being added to the cluster, and being \
+         promoted.", placeholder("5m");
+    FORCE: bool = "force",
+        "Create new keys, and leave the current CA or cluster. The old CA keys and data are \
+         moved aside.";
+}
+
+const IF_NEEDED: Flag<bool> = Flag::new(
+    "if-needed",
+    "Skip the join if this machine has already joined. The token is then optional.",
+);
+
+/// Those of `etcd rejoin`, those for applications, and `--if-needed`.
+const ALL_FLAGS: &[Spec] = &{
+    let mut all = [IF_NEEDED.spec; FLAGS.len() + applications::FLAGS.len() + 1];
+    let (shared, further) = all.split_at_mut(FLAGS.len());
+    shared.copy_from_slice(FLAGS);
+    further.split_at_mut(applications::FLAGS.len()).0.copy_from_slice(applications::FLAGS);
+    all
+};
+
+pub(crate) static COMMAND: Command = Command {
+    description: "\
+Creates private keys, which never leave this machine, and has the certificate issuer sign
+certificates for them. Nothing is sent until the issuer has been verified against the token. A
+member is then added to the cluster as a learner, which is promoted once it has caught up. The
+command waits if another member is joining. It writes the member's configuration file, and keeps
+other settings in that file. An interrupted join can be repeated with the same token. Repeating a
+finished join changes nothing, even after the token has expired. With --timeout the command also
+waits for an issuer that is down.
+
+With the tokens from `etcd prepare`, all machines run the command together. The first machine
+bootstraps the cluster once all other machines are waiting and have no data.
+
+With a new token, an existing member keeps its data, and gets new certificates or the CA keys. No
+member can join while another is down; `etcd rejoin TOKEN` replaces a dead member. A voter of
+another cluster must first leave that cluster. A machine that has run as a single-member cluster
+needs --force, and if it holds keys, you must accept their loss. --dry-run does not call the
+issuer, so the token stays unused.
+
+A client that is not root gets its certificate in ~/.config/etcdctl/pki, where etcdctl finds and renews it.",
+    example: "join etcd1.… --now
+join etcd1.… --peer-url https://10.0.0.6:2380 --client-url https://10.0.0.6:2379
+join etcd1.… --pki-dir /etc/patroni/etcd --owner postgres --on-renew 'systemctl reload patroni'",
+    flags: ALL_FLAGS,
+    run: Some(|_, parsed, env| perform_as("etcd join", run, parsed, env)),
+    ..command("cert join", "TOKEN [flags]", "Joins this machine to a cluster as a member or a client")
+};
+
+fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
+    let Some(token) = token(args)? else {
+        if args.on(&IF_NEEDED) {
+            return without_token(args, context);
+        }
+        let hint = "specify the token: etcd join TOKEN; `etcd cert token create` creates one";
+        return Err(CommandError::Usage(hint.to_owned()));
+    };
+
+    match token.role {
+        Role::Member if applications::FLAGS.iter().any(|flag| args.is_given(flag)) => {
+            Err(CommandError::Usage(
+                "the token is for a member; an application needs a token created with --role \
+                 client"
+                    .to_owned(),
+            ))
+        }
+        Role::Member => {
+            refuse_other_member(Some(&token), args, context)?;
+            Member::plan(Some(token), args, context)?.join(args.on(&IF_NEEDED))
+        }
+        Role::Client => join_as_client(&token, args, context),
+    }
+}
+
+/// Refuses to make this machine a member beside one that it has already.
+pub(super) fn refuse_other_member(
+    token: Option<&Token>,
+    args: &Args,
+    context: &Context,
+) -> Result<(), CommandError> {
+    let settings = [
+        ("name", token.map(|token| token.name.as_str())),
+        ("data-dir", args.get(&DATA_DIR)),
+        ("listen-client-urls", args.get(&CLIENT_URL)),
+        ("listen-peer-urls", args.get(&PEER_URL)),
+    ];
+    let flags = settings.iter().filter_map(|(name, value)| Some(format!("--{name}={}", (*value)?)));
+    let setup = Setup {
+        layout: &context::layout(args)?,
+        file: args.get(&CONFIG_FILE).or(args.get(&CONFIG_OUT)),
+        flags: flags.collect(),
+        alternative: "",
+    };
+    setup.refuse_other_member(context)
+}
+
+/// Succeeds if the directory has a member or a client that needs no token.
+fn without_token(args: &Args, context: &Context) -> Result<Report, CommandError> {
+    let layout = context::own_layout(args, context)?;
+    layout.check_readable()?;
+    args.warn_of(&[*FORCE], "without a token");
+    let login = Login::read(&layout);
+    let is_member = login.is_none() || layout.pair(Purpose::Peer, "").certificate.exists();
+    let is_application = applications::FLAGS.iter().any(|flag| args.is_given(flag));
+    if args.on(&NOW) || (is_member && !is_application) {
+        args.warn_of(applications::FLAGS, "on a member");
+        let file = args.get(&CONFIG_FILE).or(args.get(&CONFIG_OUT));
+        refuse_other_member(None, args, context)?;
+        let machine = Machine::find(context::layout(args)?, file, context)?;
+        return Member::plan_on(machine, None, args, context)?.join(true);
+    }
+    let problem = match login {
+        None => format!("no client has joined in {}", layout.dir().display()),
+        Some(login) => match client_problem(&login.name, &layout, args, context)? {
+            None => return keep_client(&login, &layout, args, context),
+            Some(problem) => problem,
+        },
+    };
+    let create = CertTask::CreateClientToken.without_dir();
+    Err(CommandError::NeedsToken(format!("{problem}; pass a token, which `{create}` creates")))
+}
+
+/// The token of the command line, of standard input, or of a file.
+pub(super) fn token(args: &Args) -> Result<Option<Token>, CommandError> {
+    let text = match (args.arguments().as_slice(), args.get(&TOKEN_FILE)) {
+        ([], None) => return Ok(None),
+        ([word], None) if word != "-" => Ok(word.clone()),
+        ([_], None) | ([], Some("-")) => first_line(io::stdin()),
+        ([], Some(path)) => Resolved::open(path.as_ref()).and_then(first_line),
+        _ => return Err(CommandError::Usage("give one token, or --token-file".to_owned())),
+    };
+    // The message leaves out the path, which may be the token itself.
+    let text = text.map_err(|error| {
+        CommandError::Usage(format!(
+            "cannot read the token: {error}; --token-file takes the path of a text file"
+        ))
+    })?;
+    let token = Token::parse(&text).map_err(|error| CommandError::Usage(error.to_string()))?;
+    check_name(&token.name)?;
+    if token.prepared.is_some() && args.arguments().iter().any(|word| word != "-") {
+        return Err(CommandError::Usage(
+            "other users can read a command line, so pass a token from `etcd prepare` with \
+             --token-file"
+                .to_owned(),
+        ));
+    }
+    Ok(Some(token))
+}
+
+/// The first line that is not blank, without a byte order mark.
+fn first_line(source: impl Read) -> io::Result<String> {
+    const MAX_BYTES: u64 = 64 << 10;
+    let lines = BufReader::new(source.take(MAX_BYTES)).lines();
+    let mut lines = lines.map(|line| Ok(line?.trim_start_matches('\u{feff}').trim().to_owned()));
+    lines.find(|line| !line.as_ref().is_ok_and(String::is_empty)).unwrap_or(Ok(String::new()))
+}
+
+fn join_as_client(token: &Token, args: &Args, context: &Context) -> Result<Report, CommandError> {
+    if args.on(&NOW) {
+        return Err(CommandError::Usage(
+            "--now starts a member, but the token is for a client".to_owned(),
+        ));
+    }
+    let unused = [*ADDRESS, *CLIENT_URL, *CONFIG_FILE, *CONFIG_OUT, *DATA_DIR, *PEER_URL, *SAN];
+    args.warn_of(&unused, "with the token of a client");
+    args.warn_of(&[*ENCRYPTION_KEY], "with the token of a client");
+    let layout = context::home_layout(args, context).map_or_else(|| context::layout(args), Ok)?;
+    let force = args.on(&FORCE);
+    let root = Root::of(token, &layout);
+    let is_repeated = Joined::read(&layout).has(token) && !force;
+    if (is_repeated || (args.on(&IF_NEEDED) && root == Root::Same))
+        && let Some(login) = Login::read(&layout)
+        && client_problem(&token.name, &layout, args, context)?.is_none()
+    {
+        return keep_client(&Login { name: token.name.clone(), ..login }, &layout, args, context);
+    }
+    let harm = member_of_others(&layout).filter(|_| root != Root::Same);
+    if root == Root::Other && !force {
+        return Err(other_root(&layout, harm.as_deref()));
+    }
+    let mut plan = Plan::default();
+    let dir = layout.dir().display();
+    plan.change(format!("use the token to get a client certificate for {:?} in {dir}", token.name));
+    if let Some(cause) = harm.as_ref().filter(|_| force) {
+        plan.harm(Harm::Access, cause);
+    }
+    if let Some(preview) = args.guard(&plan)? {
+        return Ok(preview);
+    }
+    let registration = Registration::prepare(&token.name, &layout, args)?;
+    let wanted = [(Purpose::Client, Vec::new())];
+    let keys = NewKeys { force, key_type: args.key_type()? };
+    let enrolment = Enrolment::request(token, &layout, &wanted, keys, None, args, context)?;
+    if enrolment.leaves_ca && !force {
+        return Err(other_root(&layout, harm.as_deref()));
+    }
+    let steps = enrolment.install(context)?;
+    let endpoints = reached(token, enrolment.enrolled.client_urls.clone());
+    let login = Login { name: token.name.clone(), endpoints };
+    login.write(&layout)?;
+    let report = complete_client(&login, &layout, registration, steps, args, context)?;
+    enrolment.finish()?;
+    Ok(report)
+}
+
+fn client_problem(
+    name: &str,
+    layout: &Layout,
+    args: &Args,
+    context: &Context,
+) -> Result<Option<String>, CommandError> {
+    certificate_problem(layout, &[(layout.pair(Purpose::Client, name), Vec::new())], args, context)
+}
+
+/// Leaves the certificate of a client that has joined before, and applies the application's flags.
+fn keep_client(
+    login: &Login,
+    layout: &Layout,
+    args: &Args,
+    context: &Context,
+) -> Result<Report, CommandError> {
+    let is_outdated = Registration::is_outdated(&login.name, layout, args)?;
+    let mut plan = Plan::default();
+    if is_outdated {
+        plan.change(format!("register {:?} for automatic certificate renewal", login.name));
+    }
+    if let Some(mut preview) = args.guard(&plan)? {
+        preview.enrolled(&login.name, Role::Client);
+        return Ok(preview);
+    }
+    let registration = Registration::prepare(&login.name, layout, args)?;
+    let steps = vec![kept(&login.files(layout))];
+    let mut report = complete_client(login, layout, registration, steps, args, context)?;
+    report.set("changed", is_outdated.into());
+    Ok(report)
+}
+
+/// Completes the registration, and says how the certificate is used and renewed.
+fn complete_client(
+    login: &Login,
+    layout: &Layout,
+    registration: Option<Registration>,
+    mut steps: Vec<Step>,
+    args: &Args,
+    context: &Context,
+) -> Result<Report, CommandError> {
+    let mut report = Report::default();
+    let service = super::service(context).ok().flatten();
+    let timer = service.and_then(|it| Advice::ScheduleRenewal.command(&it));
+    let renewal = match (registration, timer.filter(|_| context::is_default_dir(layout))) {
+        (Some(registration), _) => registration.complete(&mut steps, &mut report)?,
+        (None, Some(command)) => Some(format!("to renew the certificate automatically: {command}")),
+        (None, None) => Some(format!(
+            "without --owner, no timer renews the certificate; run daily: {}",
+            CertTask::Renew.command(layout.dir())
+        )),
+    };
+    report.steps(&steps);
+    report.enrolled(&login.name, Role::Client);
+    if context::home_layout(args, context).is_some() {
+        report.next(&[
+            "test the connection (etcdctl finds and renews the certificate automatically):\netcdctl get foo"
+                .to_owned(),
+        ]);
+    } else {
+        let usage = how_to_use(layout, &login.name, &login.endpoints);
+        report.next(&Vec::from_iter(renewal.into_iter().chain([usage])));
+    }
+    Ok(report)
+}
+
+/// Says so if the directory is that of a member of a cluster with others.
+pub(super) fn member_of_others(layout: &Layout) -> Option<String> {
+    let file = MemberFile::read(&layout.member_file()).ok()??;
+    let is_needed = file.members.len() > 1 && layout.pair(Purpose::Peer, "").key.exists();
+    is_needed.then(|| {
+        format!(
+            "the member {} and its backups need the CA that is installed now. Choose another \
+             --pki-dir for the client's certificate.",
+            file.name
+        )
+    })
+}
+
+/// The client URLs for this machine: the advertised ones, without loopback URLs unless the issuer
+/// is local. If none is left, port 2379 of the issuer's host, where a member usually runs.
+fn reached(token: &Token, advertised: Vec<String>) -> Vec<String> {
+    let is_near = token.issuers.iter().any(Url::is_local);
+    let serves = |text: &String| Url::parse(text).is_ok_and(|url| is_near || !url.is_local());
+    let advertised: Vec<String> = advertised.into_iter().filter(serves).collect();
+    if !advertised.is_empty() {
+        return advertised;
+    }
+    token.issuers.iter().map(|issuer| Url::https(issuer.host(), 2379).to_string()).collect()
+}
+
+fn how_to_use(layout: &Layout, name: &str, endpoints: &[String]) -> String {
+    let files = layout.pair(Purpose::Client, name);
+    format!(
+        "try the connection:\n{} get foo",
+        context::etcdctl(&endpoints.join(","), &layout.root(), &files)
+    )
+}

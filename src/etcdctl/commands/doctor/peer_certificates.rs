@@ -1,0 +1,159 @@
+//! Finds the peer certificate that keeps members apart, by calling them as this machine's member.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::io::AsyncReadExt;
+use tokio::time::{Instant, timeout_at};
+
+use super::issuers::with_token;
+use super::judgement::Facts;
+use super::report::Report;
+use super::service::LocalService;
+use super::survey::{Survey, name_of};
+use etcd_admin::checklist::{Finding, Severity};
+use etcd_base::types::url::Url;
+use etcd_cluster::startup::peer_credentials;
+use etcd_config::MemberFile;
+use etcd_installation::{Advice, Certificates, Installation};
+use etcd_net::transport::{DialError, HandshakeFailure, VerifyFailure, dial};
+use etcd_proto::etcdserverpb::Member;
+
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The peer URLs at which a handshake has failed.
+#[derive(Default)]
+pub(super) struct Handshakes(Vec<(Url, HandshakeFailure)>);
+
+impl Handshakes {
+    pub(super) fn is_own_revoked(&self, own: &[Url]) -> bool {
+        let revoked = HandshakeFailure::Certificate("CertificateRevoked".to_owned());
+        let listed = HandshakeFailure::Untrusted(VerifyFailure::Revoked);
+        self.0.iter().any(|(url, it)| *it == revoked || (*it == listed && own.contains(url)))
+    }
+
+    /// Whether the member runs, and a certificate has ended the handshake with it.
+    pub(super) fn explains(&self, member: &Member) -> bool {
+        self.0.iter().any(|(url, _)| member.peer_ur_ls.contains(&url.to_string()))
+    }
+}
+
+/// The URLs to call; none while all members reach each other, and none has refused a peer.
+pub(super) fn plan(service: Option<&LocalService>, survey: &Survey) -> Vec<Url> {
+    let Some(config) = service.and_then(|it| it.config.as_ref()) else { return Vec::new() };
+    let reaches_all = |member: &Member| {
+        let mut others = survey.members.iter().filter(|other| other.id != member.id);
+        let probe = survey.probe_of(member.id);
+        probe.is_some_and(|probe| probe.has_leader && others.all(|it| probe.reaches(it.id)))
+    };
+    // A link counts as up also if only one side can open it.
+    let name = "etcd_rs_tls_handshake_failures_total";
+    let mut failures = survey.probes.iter().flat_map(|probe| probe.metrics.all(name));
+    let has_refused = failures.any(|it| it.label("listener") == "peer" && it.value > 0.0);
+    let mut urls = Vec::new();
+    if survey.members.is_empty() {
+        let file = config.member.member_file.as_deref();
+        let file = file.and_then(|path| MemberFile::read(path).ok()?);
+        urls.extend(file.into_iter().flat_map(|file| file.members).flat_map(|it| it.peer_urls));
+        if urls.is_empty() {
+            let initial = config.cluster.initial_members.iter().flat_map(|(_, urls)| urls);
+            urls.extend(initial.map(Url::to_string));
+        }
+    } else if has_refused || !survey.members.iter().all(reaches_all) {
+        urls.extend(survey.members.iter().flat_map(|member| member.peer_ur_ls.clone()));
+    }
+    urls.iter().filter_map(|url| Url::parse(url).ok()).filter(|url| url.scheme.is_tls()).collect()
+}
+
+pub(super) async fn call(
+    service: Option<&LocalService>,
+    urls: Vec<Url>,
+    deadline: Instant,
+) -> Handshakes {
+    let config = service.and_then(|it| it.config.as_ref()).filter(|_| !urls.is_empty());
+    let credentials = config.and_then(|config| peer_credentials(config).ok()?);
+    let Some(tls) = credentials.and_then(|it| it.live().client) else {
+        return Handshakes::default();
+    };
+    let deadline = deadline.min(Instant::now() + TIMEOUT);
+    let failure = async |url: Url| {
+        let error = match dial(&url, Some(&tls)).await {
+            // In TLS 1.3 the refusal of a caller's certificate arrives after the handshake.
+            Ok(mut connection) => {
+                let source = connection.read_u8().await.err()?;
+                DialError::Handshake { address: url.authority.clone(), source }
+            }
+            Err(error) => error,
+        };
+        let failure = error.handshake()?;
+        matches!(failure, HandshakeFailure::Certificate(_) | HandshakeFailure::Untrusted(_))
+            .then_some((url, failure))
+    };
+    let calls = urls.into_iter().map(|url| timeout_at(deadline, failure(url)));
+    Handshakes(join_all(calls).await.into_iter().flatten().flatten().collect())
+}
+
+pub(super) fn check(facts: &Facts, report: &mut Report) {
+    let Facts { survey, handshakes, service: Some((service, _)), .. } = facts else { return };
+    let Some(config) = &service.config else { return };
+    let mut own = Vec::new();
+    for (url, failure) in &handshakes.0 {
+        let member = survey.members.iter().find(|it| it.peer_ur_ls.contains(&url.to_string()));
+        let HandshakeFailure::Untrusted(why) = failure else {
+            own.push(format!("{url} refuses this machine's certificate"));
+            continue;
+        };
+        let evidence = format!("the certificate at {url} {}", describe(why));
+        // Without any contact to the cluster, the odd CA is more likely this machine's.
+        let has_odd_ca = *why == VerifyFailure::UnknownIssuer
+            && !survey.probes.iter().any(|probe| probe.is_here && probe.has_leader)
+            && handshakes.0.iter().filter(|(_, other)| other == failure).count() > 1;
+        if has_odd_ca || service.peer_urls().contains(url) {
+            own.push(evidence);
+        } else {
+            let initial = config.cluster.initial_members.iter().find(|(_, it)| it.contains(url));
+            let name = initial.map_or(url.host(), |(name, _)| name);
+            let name = member.map_or_else(|| name.to_owned(), name_of);
+            let on = member.map_or_else(|| survey.elsewhere(), |it| survey.installation_of(it));
+            report.add(wrong(survey, &name, vec![evidence], &on));
+        }
+    }
+    let has_expired = facts.files.as_ref().is_some_and(|it| !it.expired(facts.now).is_empty());
+    if !own.is_empty() && !has_expired {
+        let tls = &config.peer_tls;
+        own.extend(
+            tls.cert_file.iter().map(|file| format!("the certificate is {}", file.display())),
+        );
+        own.extend(
+            tls.trusted_ca_file.iter().map(|it| format!("the trusted CAs are in {}", it.display())),
+        );
+        report.add(wrong(survey, &config.member.name, own, &service.installation));
+    }
+}
+
+fn describe(why: &VerifyFailure) -> String {
+    match why {
+        VerifyFailure::UnknownIssuer => "is from a CA that this machine does not trust".to_owned(),
+        VerifyFailure::Expired => "has expired, by this machine's clock".to_owned(),
+        VerifyFailure::NotYetValid => "is not valid yet, by this machine's clock".to_owned(),
+        VerifyFailure::Name(names) if names.is_empty() => "is for another host".to_owned(),
+        VerifyFailure::Name(names) => format!("is only for {}", names.join(", ")),
+        VerifyFailure::Revoked => "is revoked".to_owned(),
+        VerifyFailure::Other(why) => format!("is refused: {why}"),
+    }
+}
+
+fn wrong(survey: &Survey, name: &str, evidence: Vec<String>, on: &Installation) -> Finding {
+    let summary = format!("The peer certificate of {name} fails verification.");
+    let finding = Finding::new(Severity::Critical, "peer-certificate", summary).evidence(evidence);
+    if matches!(survey.here().certificates(), Certificates::Ours(_)) {
+        return with_token(survey, finding, "To replace the certificate", name, on);
+    }
+    finding
+        .advice(
+            "Give the member a certificate from the same CA as the other \
+                members. The certificate must include the host of the peer URL, and \
+                allow serverAuth and clientAuth.",
+        )
+        .advise(format!("Then, on the machine of {name}:"), &Advice::Restart, on)
+}

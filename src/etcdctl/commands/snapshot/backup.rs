@@ -1,0 +1,293 @@
+//! `snapshot backup`, which `etcd-backup.service` runs.
+
+use std::fs::{self, DirBuilder};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use rustix::fs::statvfs;
+use tokio::time::timeout;
+use tonic::{Code, Response, Status};
+
+use super::backup_service::{apply_variables, check_lasts, note_directory, note_policy};
+use super::retention::{Disk, plan};
+use super::save::{remove_abandoned, save_until_signal};
+use crate::commands::command;
+use crate::global_flags::COMMAND_TIMEOUT;
+use crate::session::client_log::log;
+use crate::session::{Environment, Session, block_on, settings};
+use etcd_archive::names::Time;
+use etcd_base::args::{Flag, Parsed, flags};
+use etcd_base::files::{self, Resolved};
+use etcd_base::types::go_formats::io_error;
+use etcd_command::Command;
+use etcd_command::failure::{ExitKind, Failure, describe};
+use etcd_command::output::show;
+use etcd_proto::members::{EncryptionRequest, RecordBackupRequest};
+use etcdutl::encryption::{ENCRYPT_TO, recipients};
+
+/// The free space is measured again after this many bytes, since others write to the disk too.
+const CHECK_BYTES: u64 = 4 << 20;
+/// What age adds to a file, generously: a header, and the size divided by this.
+const HEADER_BYTES: u64 = 4096;
+const OVERHEAD_DIVISOR: u64 = 2048;
+const WITHOUT_TRUST: &str = "the backup has the data, but not the CA certificates and revocations \
+                             that `etcd recover --root-key` needs: the member cannot read \
+                             its CA files";
+pub(super) const SETTINGS: &str = "/etc/etcd/backup.conf";
+
+pub(super) const KEEP: Flag<u64> = Flag::new("keep", "how many backups are kept").default("7");
+pub(super) const MAX_DISK_PERCENT: Flag<u64> = Flag::new(
+    "max-disk-percent",
+    "maximum percentage of the disk that backups may use; 0 disables the space checks",
+)
+.default("25");
+pub(super) const PLAINTEXT: Flag<bool> =
+    Flag::new("plaintext", "allow an unencrypted backup even if the member encrypts its data");
+flags! { FLAGS + [KEEP, MAX_DISK_PERCENT, ENCRYPT_TO, PLAINTEXT];
+    SERVICE: bool = settings::SERVICE.spec.name,
+        "read the BACKUP_* variables, and connect to the member of etcd.service";
+    FORGET: bool = "forget", "save nothing, and delete the cluster's record of its newest backup";
+}
+
+pub(crate) static COMMAND: Command = Command {
+    flags: FLAGS,
+    run: Some(|_, parsed, environment| block_on(run(parsed, environment))),
+    description: "Saves a snapshot of the first endpoint as etcd-TIME.db, removes the oldest\n\
+                  etcd-TIME.db files, and records the new backup in the cluster. From then on\n\
+                  `etcdctl doctor` expects a backup every day.",
+    example: "snapshot backup /backup/etcd --keep 14",
+    ..command(
+        "snapshot backup",
+        "<directory> [flags]",
+        "Adds a snapshot to a directory of daily backups",
+    )
+};
+
+async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
+    let values = &mut parsed.values;
+    let named = match (parsed.arguments.as_slice(), values.get(&FORGET)) {
+        ([dir], false) => Path::new(dir),
+        ([], true) => {
+            let session = Session::open(values, environment).await?;
+            let request = RecordBackupRequest::default();
+            session.request(session.client.members().record_backup(request)).await?;
+            return show(b"The cluster's record of its newest backup is deleted\n");
+        }
+        _ => return Err(Failure::bad_args("snapshot backup needs either a directory or --forget")),
+    };
+    let elsewhere = if values.get(&SERVICE) { apply_variables(values, environment)? } else { None };
+    let dir = elsewhere.map_or(named, Path::new);
+    if values.get(&SERVICE) {
+        note_policy(environment);
+        check_lasts(dir)?;
+    }
+    let dir = std::path::absolute(dir).map_err(|it| unusable(dir, &it))?;
+    let keep = usize::try_from(values.get(&KEEP)).unwrap_or(usize::MAX);
+    let percent = values.get(&MAX_DISK_PERCENT);
+    if keep == 0 || percent > 100 {
+        return Err(Failure::bad_args(
+            "--keep must be at least 1, and --max-disk-percent at most 100",
+        ));
+    }
+    let recipients = recipients(values)?;
+    let mut session = Session::open_without_timeout(values, environment).await?;
+    if let [first, _, ..] = session.endpoints() {
+        session.client = session.log_in_at(first).await?;
+    }
+    let limit = values.get(&COMMAND_TIMEOUT);
+    // This also fails for a member that is down, for which the download would wait.
+    if is_encrypted(&session, limit).await? && recipients.is_empty() && !values.get(&PLAINTEXT) {
+        return Err(Failure::new(
+            ExitKind::Error,
+            format!(
+                "nothing was saved, because the member encrypts its data at rest and the backup \
+                 would be unencrypted: pass \
+             --encrypt-to or --plaintext; for etcd-backup.timer set BACKUP_ENCRYPT_TO or \
+             BACKUP_PLAINTEXT=true in {SETTINGS}"
+            ),
+        ));
+    }
+    let path = dir.join(file_name(Time::now(), !recipients.is_empty()));
+    let mut backups = Backups::beside(&path, keep, percent).map_err(|it| unusable(&dir, &it))?;
+    let mut admit =
+        |remaining| {
+            backups.admit(remaining).map_err(|why| format!(
+            "no backup was saved in {}: {why}. Free some space, or choose another directory or \
+             --max-disk-percent; for etcd-backup.timer set BACKUP_DIR or BACKUP_MAX_DISK_PERCENT \
+             in {SETTINGS}",
+            dir.display()
+        ))
+        };
+    save_until_signal(&session, &path, &recipients, &mut admit).await.map_err(advise_login)?;
+    show(format!("Snapshot saved at {}\n", path.display()).as_bytes())?;
+    if elsewhere.is_some() {
+        note_directory(named, &dir);
+    }
+    record(&session, &path, limit).await;
+    backups.remove_after(backups.kept).map_err(|it| unusable(&dir, &it))
+}
+
+fn file_name(time: Time, is_encrypted: bool) -> String {
+    let time = time.to_string();
+    let seconds = time.split('.').next().unwrap_or_default();
+    format!("etcd-{seconds}Z.db{}", if is_encrypted { ".age" } else { "" })
+}
+
+/// The time in a name that [`file_name`] could have made.
+fn timestamp(name: &str) -> Option<&str> {
+    let name = name.strip_suffix(".age").unwrap_or(name);
+    let time = name.strip_prefix("etcd-")?.strip_suffix("Z.db")?;
+    let shape = time.chars().map(|it| if it.is_ascii_digit() { '0' } else { it });
+    shape.eq("00000000T000000".chars()).then_some(time)
+}
+
+fn unusable(dir: &Path, error: &io::Error) -> Failure {
+    Failure::new(
+        ExitKind::Error,
+        format!("cannot keep backups in {}: {}", dir.display(), io_error(error)),
+    )
+}
+
+fn advise_login(mut failure: Failure) -> Failure {
+    if let Some(text) = failure.message.as_mut().filter(|text| text.contains("auth: ")) {
+        *text += &format!(
+            "; the user needs the role etcd:snapshot; for etcd-backup.timer, set the \
+             credentials in {SETTINGS}"
+        );
+    }
+    failure
+}
+
+/// Limits the time of a call. A server that lacks the method gives an empty response.
+async fn optional<T: Default>(
+    limit: Duration,
+    call: impl Future<Output = Result<Response<T>, Status>>,
+) -> Result<Response<T>, Status> {
+    match timeout(limit, call).await {
+        Ok(Err(status)) if status.code() == Code::Unimplemented => Ok(Response::new(T::default())),
+        Ok(response) => response,
+        Err(_) => Err(Status::deadline_exceeded("context deadline exceeded")),
+    }
+}
+
+async fn is_encrypted(session: &Session, limit: Duration) -> Result<bool, Failure> {
+    let mut members = session.client.members();
+    let response =
+        session.request(optional(limit, members.encryption(EncryptionRequest {}))).await?;
+    Ok(!response.master_key_id.is_empty())
+}
+
+/// A failure is only a warning: a backup is worth all the more when the quorum is lost.
+async fn record(session: &Session, path: &Path, limit: Duration) {
+    let system = rustix::system::uname();
+    let location = format!("{}:{}", system.nodename().to_string_lossy(), path.display());
+    let mut members = session.client.members();
+    let why = match optional(limit, members.record_backup(RecordBackupRequest { location })).await {
+        Ok(response) if response.get_ref().header.is_some() => {
+            let error = response.get_ref().trust_error.as_str();
+            if !error.is_empty() {
+                log("warn", &[("msg", WITHOUT_TRUST), ("error", error)]);
+            }
+            return;
+        }
+        Ok(_) => "this server does not support recording backups".to_owned(),
+        Err(status) => describe(&status),
+    };
+    log(
+        "warn",
+        &[("msg", "the backup is saved, but not recorded in the cluster"), ("error", &why)],
+    );
+}
+
+/// A directory of backups while one is added.
+struct Backups {
+    dir: Resolved,
+    /// With their sizes, newest first.
+    old: Vec<(PathBuf, u64)>,
+    /// How many of them stay in the end.
+    kept: usize,
+    percent: u64,
+    /// The size of the new file, once it is known.
+    size: Option<u64>,
+    /// The bytes that remained at the last check of the disk.
+    checked_at: u64,
+}
+
+impl Backups {
+    fn beside(new: &Path, keep: usize, percent: u64) -> io::Result<Self> {
+        let dir = create(files::pinned(files::parent(new)))?;
+        let now = new.file_name().and_then(|name| timestamp(name.to_str()?));
+        // With a date in the future either clock may be wrong, so the file is not counted or removed.
+        let is_backup = |name: &str| timestamp(name).is_some_and(|time| Some(time) <= now);
+        let mut old = Vec::new();
+        for entry in fs::read_dir(dir.path())? {
+            let entry = entry?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if is_backup(&name) && !new.ends_with(&name) {
+                old.push((entry.path(), entry.metadata()?.len()));
+            } else if percent > 0 && name.strip_suffix(".part").is_some_and(is_backup) {
+                remove_abandoned(entry.path());
+            }
+        }
+        old.sort_by(|one, other| other.cmp(one));
+        Ok(Self { dir, old, kept: keep - 1, percent, size: None, checked_at: 0 })
+    }
+
+    /// Makes room before the first chunk, and fails later if that room is gone.
+    fn admit(&mut self, remaining: u64) -> Result<(), String> {
+        if self.percent == 0
+            || (self.size.is_some() && self.checked_at.abs_diff(remaining) < CHECK_BYTES)
+        {
+            return Ok(());
+        }
+        self.checked_at = remaining;
+        let disk = statvfs(self.dir.path()).map_err(|error| format!("statvfs: {error}"))?;
+        let [free, total] =
+            [disk.f_bavail, disk.f_blocks].map(|it| it.saturating_mul(disk.f_frsize));
+        let disk = Disk { free, total };
+        if let Some(size) = self.size {
+            let has_room = free >= disk.reserve(size);
+            return has_room
+                .then_some(())
+                .ok_or_else(|| "the disk filled up during the backup".to_owned());
+        }
+        let size = *self
+            .size
+            .insert(remaining.saturating_add(remaining / OVERHEAD_DIVISOR + HEADER_BYTES));
+        let sizes: Vec<u64> = self.old.iter().map(|(_, size)| *size).collect();
+        let kept = plan(&sizes, size, disk, self.percent)?;
+        if kept.after < self.kept.min(sizes.len()) {
+            self.kept = kept.after;
+            let count = (kept.after + 1).to_string();
+            log(
+                "warn",
+                &[
+                    ("msg", "fewer backups are kept than requested: low disk space"),
+                    ("kept", &count),
+                ],
+            );
+        }
+        self.remove_after(kept.during)
+            .map_err(|error| format!("cannot remove an old backup: {error}"))
+    }
+
+    fn remove_after(&mut self, count: usize) -> io::Result<()> {
+        let surplus = self.old.drain(count.min(self.old.len())..);
+        surplus.rev().try_for_each(|(path, _)| fs::remove_file(path))
+    }
+}
+
+/// Opens a directory, and makes what is missing of its absolute path.
+fn create(dir: &Path) -> io::Result<Resolved> {
+    if let Some(parent) = dir.parent().filter(|_| !dir.exists()) {
+        let parent = create(parent)?;
+        match DirBuilder::new().mode(0o700).create(parent.entry(dir)) {
+            Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
+            // Some network file systems refuse this, and do not need it.
+            _ => drop(files::sync_dir(parent.path())),
+        }
+    }
+    Resolved::new(dir)
+}

@@ -1,0 +1,82 @@
+//! What `snapshot backup --service` does for `etcd-backup.service`. The unit cannot leave that to a
+//! shell, which SELinux would report as a denial.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use super::backup::{KEEP, MAX_DISK_PERCENT, PLAINTEXT, SETTINGS};
+use crate::session::Environment;
+use etcd_base::args::Values;
+use etcd_base::files::parent;
+use etcd_command::failure::Failure;
+use etcd_config::{Policy, Service};
+use etcd_installation::Lasting;
+use etcdutl::encryption::ENCRYPT_TO;
+
+/// Sets the flags from the service's variables, and returns `BACKUP_DIR` if that is set.
+pub(super) fn apply_variables<'a>(
+    values: &mut Values,
+    environment: &'a Environment,
+) -> Result<Option<&'a str>, Failure> {
+    let invalid = |name: &str, why: &str| Failure::bad_args(format!("{name} in {SETTINGS}: {why}"));
+    // An installation from before `backup-defaults.conf` has no limit, and saves plaintext.
+    for (name, flag, fallback) in [
+        ("BACKUP_KEEP", KEEP.spec, None),
+        ("BACKUP_MAX_DISK_PERCENT", MAX_DISK_PERCENT.spec, Some("0")),
+        ("BACKUP_PLAINTEXT", PLAINTEXT.spec, Some("true")),
+    ] {
+        let value = environment.get(name).map(String::as_str);
+        let value = value.filter(|value| !value.is_empty() || fallback.is_none());
+        if let Some(value) = value.or(fallback).filter(|_| !values.is_given(&flag)) {
+            values.set(&flag, value).map_err(|why| invalid(name, &why))?;
+        }
+    }
+    if let Some(keys) = environment.get("BACKUP_ENCRYPT_TO").filter(|keys| !keys.is_empty()) {
+        values.set(&ENCRYPT_TO, keys).map_err(|why| invalid("BACKUP_ENCRYPT_TO", &why))?;
+    }
+    match environment.get("BACKUP_DIR") {
+        Some(dir) if dir.is_empty() => {
+            Err(invalid("BACKUP_DIR", "the value is empty; specify a directory"))
+        }
+        dir => Ok(dir.map(String::as_str)),
+    }
+}
+
+/// Fails if systemd would delete the backups in `dir` as soon as the service ends.
+pub(super) fn check_lasts(dir: &Path) -> Result<(), Failure> {
+    let backups = Lasting {
+        what: "the backup directory",
+        path: dir.to_owned(),
+        is_file: false,
+        setting: format!("BACKUP_DIR in {SETTINGS}"),
+        safe_dir: "/var/lib/etcd",
+    };
+    backups.check().map_err(|why| Failure::bad_args(format!("nothing was saved, because {why}")))
+}
+
+/// The member reports the settings of the backups, and runs as the same user as this unit. So if
+/// their files cannot be read here, it needs a note of them.
+pub(super) fn note_policy(environment: &Environment) {
+    let unit_path = environment.get("SYSTEMD_UNIT_PATH").map(String::as_str);
+    let unit = Service::find_unit(Policy::BACKUP_UNIT, unit_path);
+    // Root writes nothing in a directory of the member's user.
+    if unit.is_some_and(|unit| unit.launch().is_err()) && !rustix::process::geteuid().is_root() {
+        let policy = Policy::default().with_backups(|name| environment.get(name).cloned());
+        let note = Path::new(Policy::BACKUP_NOTE);
+        // Without the note, doctor lists the settings as not checked.
+        let _unwritten =
+            fs::create_dir_all(parent(note)).and_then(|()| fs::write(note, policy.to_json()));
+    }
+}
+
+/// Notes in the `usual` directory that the backups are in `dir`. `etcd-backup-first.timer` then saves
+/// no further one, even if `etcd-generator` has not seen this `BACKUP_DIR`.
+pub(super) fn note_directory(usual: &Path, dir: &Path) {
+    let identity = |path: &Path| fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
+    if identity(usual) != identity(dir) {
+        // Without the note, a start of the member only saves a further backup.
+        let _unwritten = fs::create_dir_all(usual)
+            .and_then(|()| fs::write(usual.join("elsewhere"), format!("{}\n", dir.display())));
+    }
+}

@@ -1,0 +1,78 @@
+//! The revocation lists of a member that goes back, in the form that every Go etcd reads.
+
+use std::error::Error;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use crate::data_dir::path;
+use etcd_base::args::{Flag, Parsed};
+use etcd_base::files::{self, Access, Reading, Replacement};
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::pki_files::DEFAULT_DIR;
+use etcd_command::failure::{ExitKind, Failure};
+use etcd_pki::certs::{Layout, RevocationList, Side};
+use etcd_storage::datadir::{as_owner, passed_crl_file};
+
+pub(super) const CLIENT_CRL_FILE: Flag<String> = Flag::new(
+    "client-crl-file",
+    "the member's client CRL file (default: the file that the package uses)",
+);
+pub(super) const PEER_CRL_FILE: Flag<String> = Flag::new(
+    "peer-crl-file",
+    "the member's peer CRL file (default: the file that the package uses)",
+);
+
+/// Merges each port's own list with those that other members have sent, and names the result.
+pub(super) fn convert(parsed: &Parsed, data_dir: &Path) -> Result<(), Failure> {
+    for (side, flag) in [(Side::Client, CLIENT_CRL_FILE), (Side::Peer, PEER_CRL_FILE)] {
+        let existing = |path: PathBuf| path.exists().then_some(path);
+        let packaged = || existing(Layout::of(Path::new(DEFAULT_DIR)).revocations(side));
+        let passed = passed_crl_file(data_dir, side.as_str());
+        let target = converted_file(data_dir, side);
+        let own = path(parsed, &flag).or_else(packaged);
+        let sources: Vec<_> = own.into_iter().chain(existing(passed)).collect();
+        if sources.is_empty() {
+            continue;
+        }
+        let shown = target.display();
+        write(&sources, files::pinned(data_dir), side).map_err(|error| {
+            let text = format!(
+                "the store is reverted to the format of the Go etcd, but {shown} could not be \
+                 written: {error}; fix that, and run this again"
+            );
+            Failure::new(ExitKind::Error, text)
+        })?;
+        eprintln!(
+            "start the Go etcd with --{}={shown}, which was generated from {sources:?}",
+            flag.name
+        );
+    }
+    Ok(())
+}
+
+fn converted_file(data_dir: &Path, side: Side) -> PathBuf {
+    passed_crl_file(data_dir, side.as_str()).with_extension("der")
+}
+
+fn write(sources: &[PathBuf], data_dir: &Path, side: Side) -> Result<(), Box<dyn Error>> {
+    let mut lists = Vec::new();
+    for source in sources {
+        let name = source.display().to_string();
+        let bytes = files::read(source).map_err(|error| format!("cannot read {name}: {error}"))?;
+        lists.extend(RevocationList::all_from_file(&name, &bytes)?);
+    }
+    let contents = &RevocationList::for_go_etcd(&lists, unix_time())?;
+    let _owner = as_owner(data_dir, None, Reading::Own)?;
+    let path = &converted_file(data_dir, side);
+    let dir = files::parent(path);
+    if !dir.exists() {
+        fs::create_dir(dir)?;
+        // Lists are public, and root may be unable to take the IDs of the user who reads them.
+        fs::set_permissions(dir, fs::Permissions::from_mode(0o755))?;
+        files::sync_dir(data_dir)?;
+    }
+    let access = Access::Exact { mode: 0o644, owner: None };
+    let file = Replacement { path, temporary: path.with_extension("tmp"), contents, access };
+    Ok(files::replace(&[file], drop).map_err(|error| error.source)?)
+}
