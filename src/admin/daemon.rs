@@ -6,12 +6,15 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+use super::cert::command::warn_of_variables;
 use super::cert::commands as cert;
-use super::cert::execute;
+use super::cert::explain;
 use super::{machine, preflight};
+use etcd_base::args::Dialect;
 use etcd_base::types::version::Level;
 use etcd_command::completion::{Shell, script};
-use etcd_command::dispatch::{finish, resolve};
+use etcd_command::dispatch::{finish, parse, resolve};
+use etcd_command::find::find_exact;
 use etcd_command::proxy_flags;
 use etcd_command::{Arguments, Command, Environment, Tool, help};
 
@@ -115,13 +118,25 @@ pub fn member_commands() -> impl Iterator<Item = &'static Command> {
     COMMANDS.iter().copied().filter(|command| command.run.is_some() && command.parent().is_none())
 }
 
-/// Runs one of the [`member_commands`]. `args` are the words after its name.
+/// Runs the command that `arguments` name. `None` for the server, for [`completion`], and for the
+/// commands without a handler.
 pub fn run(
-    command: &Command,
-    args: &[OsString],
+    arguments: &[OsString],
     env: impl IntoIterator<Item = (String, String)>,
-) -> ExitCode {
-    finish(execute(&format!("etcd {}", command.path), command, args, env))
+) -> Option<ExitCode> {
+    let (command, words) = find_exact(ETCD.find("")?, arguments);
+    if command.dialect != Dialect::Go {
+        return None;
+    }
+    if command.path == cert::GROUP.path {
+        return Some(finish(explain(words)));
+    }
+    Some(finish(parse(command, Level::default(), words).and_then(|found| {
+        let Some((command, run, mut parsed)) = found else { return Ok(()) };
+        let env = env.into_iter().collect();
+        warn_of_variables(command, &parsed.values, &env);
+        run(command, &mut parsed, &env)
+    })))
 }
 
 /// Runs `etcd completion …`. `arguments` begins with the word `completion`.

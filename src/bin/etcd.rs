@@ -32,20 +32,17 @@ fn run() -> ExitCode {
             Err(exit) => return print_exit(&exit),
         }
     }
-    if let Some((first, rest)) = arguments.split_first()
-        && let Some(command) = etcd_admin::daemon::member_commands().find(|it| first == it.path)
-    {
+    let members = etcd_admin::daemon::member_commands().map(|command| command.path);
+    let mut administrative = members.chain(["cert", "config", "preflight"]);
+    if arguments.first().is_some_and(|first| administrative.any(|name| first == name)) {
         etcd::files::distrust_other_users();
-        return etcd_admin::daemon::run(command, rest, environment());
     }
-    let commands = ["cert", "config", "preflight"];
-    if arguments.first().is_some_and(|first| commands.iter().any(|command| first == command)) {
-        etcd::files::distrust_other_users();
+    if let Some(code) = etcd_admin::daemon::run(&arguments, environment()) {
+        return code;
     }
     match arguments.split_first() {
         Some((first, rest)) if first == "config" => {
-            return etcd_admin::config::change(rest, environment())
-                .unwrap_or_else(|| print_exit(&etcd_admin::config::run(rest, environment())));
+            return print_exit(&etcd_admin::config::run(rest, environment()));
         }
         Some((first, rest)) if first == "preflight" => {
             return print_exit(&etcd_admin::preflight::run(rest, environment()));
@@ -55,9 +52,6 @@ fn run() -> ExitCode {
         }
         Some((first, rest)) if first == "reload" => {
             return print_exit(&etcd_admin::reload::run(rest, environment()));
-        }
-        Some((first, rest)) if first == "cert" => {
-            return etcd_admin::cert::run(rest, environment());
         }
         Some((first, _)) if first == "completion" => {
             return etcd_admin::daemon::completion(&arguments);

@@ -5,9 +5,9 @@ use std::process::ExitCode;
 
 use super::failure::{ExitKind, Failure};
 use super::find::{Found, find, unknown};
-use super::output::show_help;
-use super::{Command, Run, Tool, other_programs};
-use etcd_base::args::{self, HELP, Parsed};
+use super::output::{show_failure, show_help};
+use super::{Command, Run, Tool, go_flags, other_programs};
+use etcd_base::args::{self, Dialect, HELP, Parsed};
 use etcd_base::telemetry::logging::{Severity, journal_stream};
 use etcd_base::types::url::mask_logins;
 use etcd_base::types::version::Level;
@@ -31,20 +31,36 @@ pub fn resolve(
             return Err(Failure::new(ExitKind::Error, text));
         }
     };
-    let mut flags = command.all_flags();
-    flags.push(HELP.spec);
-    let parsed = args::parse(&words, &flags).map_err(|error| usage_error(command, level, error))?;
+    parse(command, level, &words)
+}
+
+/// Parses the `words` after a command's name. Returns `None` after printing the help.
+pub fn parse(
+    command: &'static Command,
+    level: Level,
+    words: &[OsString],
+) -> Result<Option<(&'static Command, Run, Parsed)>, Failure> {
+    let parsed = match command.dialect {
+        Dialect::Go => go_flags::parse(command, words),
+        Dialect::Pflag => args::parse(words, &[command.all_flags(), vec![HELP.spec]].concat()),
+    };
+    let refuse = |error| usage_error(command, level, words, error);
+    let parsed = parsed.map_err(refuse)?;
     if !parsed.values.get(&HELP) {
-        command.check(&parsed).map_err(|error| usage_error(command, level, error))?;
+        command.check(&parsed).map_err(refuse)?;
         if let Some(run) = command.run {
             return Ok(Some((command, run, parsed)));
         }
     }
-    show_help(&(tool.help)(command, level)).map(|()| None)
+    show_help(&(command.tool.help)(command, level)).map(|()| None)
 }
 
-/// Prints the error and the usage. [`finish`] then prints the error again, as etcd's tools do.
-fn usage_error(command: &Command, level: Level, error: String) -> Failure {
+/// Prints the error of an invalid command line. With cobra's syntax the usage follows, and [`finish`]
+/// then prints the error again, as etcd's tools do.
+pub fn usage_error(command: &Command, level: Level, words: &[OsString], error: String) -> Failure {
+    if command.dialect == Dialect::Go {
+        return show_failure(&go_flags::usage_error(command, words, &error));
+    }
     eprintln!("Error: {}", mask_logins(&error));
     if let Err(failure) = (command.tool.show_usage)(command, level) {
         return failure;

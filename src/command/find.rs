@@ -32,6 +32,17 @@ pub fn find(tool: &'static Tool, arguments: &[OsString]) -> Found {
     Found::Command(command, words)
 }
 
+/// The command whose full name begins `arguments`, and the remaining words.
+pub fn find_exact<'a>(
+    root: &'static Command,
+    arguments: &'a [OsString],
+) -> (&'static Command, &'a [OsString]) {
+    let next = arguments.split_first().and_then(|(word, rest)| {
+        Some((root.subcommands().into_iter().find(|command| word == command.name())?, rest))
+    });
+    next.map_or((root, arguments), |(command, rest)| find_exact(command, rest))
+}
+
 /// The index of the first word that is neither a flag nor a flag's value.
 fn first_argument(words: &[OsString], command: &'static Command) -> Option<usize> {
     let mut flags = command.all_flags();

@@ -1,17 +1,20 @@
-//! Help in the default layout of Go's cobra library.
+//! Help in the default layout of Go's cobra library, or in that of the server's help.
+
+use std::fmt::Write as _;
 
 use super::Command;
-use etcd_base::args::HELP;
 use etcd_base::args::help::{Padding, columns, sorted_flag_table};
+use etcd_base::args::{Dialect, HELP, Kind, Spec};
 
 /// cobra pads command names to at least this width.
 const MIN_NAME_WIDTH: usize = 11;
 
-/// The description of a command, followed by its [`usage`].
 pub fn render(command: &Command) -> String {
-    match command.description {
-        "" => usage(command),
-        description => format!("{description}\n\n{}", usage(command)),
+    match (command.dialect, command.description) {
+        (Dialect::Pflag, "") => usage(command),
+        (Dialect::Pflag, description) => format!("{description}\n\n{}", usage(command)),
+        (Dialect::Go, _) if command.run.is_none() => go_group(command),
+        (Dialect::Go, _) => go_command(command),
     }
 }
 
@@ -44,4 +47,36 @@ pub fn usage(command: &Command) -> String {
         sections.push(format!("Use \"{full_name} [command] --help\" {hint}.\n"));
     }
     sections.join("\n")
+}
+
+fn go_group(group: &Command) -> String {
+    let Command { path, about, usage, description, .. } = group;
+    let mut out = format!("{about}.\n\nUsage:\n\n  etcd {path} {usage}\n\nCommands:\n\n");
+    for command in group.visible_subcommands() {
+        // Writing to a `String` cannot fail.
+        let _ = writeln!(out, "  {:13} {}.", command.name(), command.about);
+    }
+    format!("{out}\n{description}\n")
+}
+
+fn go_command(command: &Command) -> String {
+    let Command { path, usage, about, description, .. } = command;
+    let example = command.examples().join("\n  ");
+    let more = if command.takes_server_flags { " [flags of the server]" } else { "" };
+    let mut out = format!(
+        "{about}.\n\nUsage:\n\n  etcd {path} {usage}{more}\n\n{description}\n\n\
+         Example:\n\n  {example}\n\nFlags:\n\n"
+    );
+    for flag in command.flags.iter().chain(command.inherited) {
+        let gap = if flag.kind == Kind::Bool { "" } else { " " };
+        let Spec { name, placeholder, help, .. } = flag;
+        let default = match flag.default {
+            "" | "false" => String::new(),
+            default => format!(" Default: {default}"),
+        };
+        let short = flag.short.map(|letter| format!("-{letter}, ")).unwrap_or_default();
+        // Writing to a `String` cannot fail.
+        let _ = writeln!(out, "  {short}--{name}{gap}{placeholder}\n    {help}{default}");
+    }
+    out + "  --help\n    Show this help.\n"
 }

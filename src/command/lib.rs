@@ -1,8 +1,11 @@
-//! The command framework of `etcd`, `etcdctl` and `etcdutl`, which behaves like Go's cobra library.
+//! The command framework of `etcd`, `etcdctl` and `etcdutl`.
 //!
 //! A program is a [`Tool`] with a static table of [`Command`]s. [`dispatch`] finds the command in a
 //! command line and parses its flags, and [`help`] and [`completion`] are generated from the same
 //! table. A command ends with a [`Failure`], which holds the message and the exit code.
+//!
+//! By default a command behaves as with Go's cobra library, like etcd's tools. The commands of `etcd`
+//! that administer a machine have the server's syntax instead, which is in [`go_flags`].
 //!
 //! The other modules hold what several programs need, such as the output [`format`](mod@format)s and
 //! the [`guard`] of dangerous commands. The commands themselves are in the crates above.
@@ -12,6 +15,7 @@ pub mod dispatch;
 pub mod failure;
 pub mod find;
 pub mod format;
+pub mod go_flags;
 pub mod guard;
 pub mod help;
 pub mod ignored_flags;
@@ -24,7 +28,7 @@ pub mod variables;
 
 use failure::Failure;
 
-use etcd_base::args::{Parsed, Spec};
+use etcd_base::args::{Dialect, Parsed, Spec};
 use etcd_base::types::version::Level;
 use etcd_config::server_flags;
 
@@ -69,6 +73,8 @@ pub struct Command {
     pub flags: &'static [Spec],
     /// Flags of this command that its subcommands accept as well.
     pub inherited: &'static [Spec],
+    /// The syntax of the flags, which also selects the layout of the help and of usage errors.
+    pub dialect: Dialect,
     /// Whether the command accepts the flags of the server too.
     pub takes_server_flags: bool,
     /// Flags that must be given.
@@ -111,6 +117,7 @@ impl Command {
             example: "",
             flags: &[],
             inherited: &[],
+            dialect: Dialect::Pflag,
             takes_server_flags: false,
             required: &[],
             arguments: Arguments::Any,

@@ -15,13 +15,18 @@ pub fn show(text: &[u8]) -> Result<(), Failure> {
 
 /// Prints the whole output of a command, and fails with its exit code unless that is 0.
 pub fn show_exit(exit: &config::Exit) -> Result<(), Failure> {
+    match show_failure(exit) {
+        Failure { exit: ExitKind::Child(0), .. } => Ok(()),
+        failure => Err(failure),
+    }
+}
+
+/// Like [`show_exit`], for an exit code that is known not to be 0.
+pub(crate) fn show_failure(exit: &config::Exit) -> Failure {
     let shown = show(exit.stdout.as_bytes());
     journal_stream::print(severity(exit), &exit.stderr);
-    shown?;
-    match u8::try_from(exit.code).unwrap_or(u8::MAX) {
-        0 => Ok(()),
-        code => Err(Failure::silent(ExitKind::Child(code))),
-    }
+    let code = u8::try_from(exit.code).unwrap_or(u8::MAX);
+    shown.err().unwrap_or(Failure::silent(ExitKind::Child(code)))
 }
 
 /// The priority that the journal gives to the standard error of a command.

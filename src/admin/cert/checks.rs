@@ -56,7 +56,7 @@ pub(super) fn render(checklist: &Checklist) -> Report {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cert::report::Output;
+    use etcd_command::go_flags::Output;
 
     #[test]
     fn checks_keep_their_order_and_only_a_failure_fails() {

@@ -1,31 +1,27 @@
-//! What the subcommands of `etcd cert` share: flags, the syntax of the command line, and the help.
+//! What the subcommands of `etcd cert` share: flags, their values, and the frame of a handler.
 
-use std::ffi::OsString;
-use std::fmt::Write as _;
 use std::time::Duration;
 
 use super::context::Context;
-use super::report::{CommandError, Output, Report, with_format_separated};
+use super::report::{CommandError, Report};
 use crate::daemon::ETCD;
-use etcd_base::args::{
-    Dialect, Flag, HELP, Kind, Parsed, Spec, SyntaxErrorKind, Token, Tokenizer, Values, flags,
-    secret,
-};
+use etcd_base::args::{Dialect, Flag, Parsed, Spec, Values};
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::duration::parse_ttl;
 use etcd_base::types::go_formats;
 use etcd_command::failure::Failure;
+use etcd_command::go_flags::{OUTPUT, Output, WRITE_OUT};
 use etcd_command::guard::{Consent, Decision, Plan};
 use etcd_command::output::show_exit;
 use etcd_command::{Command, Environment, variables};
 use etcd_pki::certs::KeyType;
 
-flags! { pub(crate) COMMON;
-    PKI_DIR: String = "pki-dir", "Directory of certificates and keys; ETCD_PKI_DIR or /etc/etcd/pki if not given.",
-        placeholder("DIR");
-    WRITE_OUT: String = "write-out", "Output format.", placeholder("text|json"), short('w');
-    OUTPUT: String = "output", "Another name for --write-out.", placeholder("text|json");
-}
+pub(crate) const PKI_DIR: Flag<String> = Flag::new(
+    "pki-dir",
+    "Directory of certificates and keys; ETCD_PKI_DIR or /etc/etcd/pki if not given.",
+)
+.placeholder("DIR");
+pub(crate) const COMMON: &[Spec] = &[PKI_DIR.spec, WRITE_OUT.spec, OUTPUT.spec];
 
 pub(crate) const FORCE: Flag<bool> = Flag::new("force", "Replace existing files.");
 pub(crate) const SAN: Flag<Vec<String>> =
@@ -60,7 +56,7 @@ pub(crate) const fn command(
     usage: &'static str,
     about: &'static str,
 ) -> Command {
-    Command { inherited: COMMON, ..Command::new(&ETCD, path, usage, about) }
+    Command { inherited: COMMON, dialect: Dialect::Go, ..Command::new(&ETCD, path, usage, about) }
 }
 
 /// Runs a subcommand, and prints its report or error in the format of `--output`.
@@ -120,70 +116,6 @@ pub(crate) fn warn_of_variables(command: &Command, values: &Values, env: &Enviro
             );
         }
     }
-}
-
-/// Parses the words after the command's name. Flags have one dash or two, like the server's.
-/// If the command takes the server's flags, unknown flags are kept among the arguments.
-pub(crate) fn parse(command: &Command, words: &[OsString]) -> Result<Parsed, String> {
-    let flags = [command.flags, command.inherited, &[HELP.spec]].concat();
-    let mut parsed = Parsed { values: Values::new(&flags), ..Parsed::default() };
-    let words = with_format_separated(words);
-    let mut tokens = Tokenizer::new(Dialect::Go, &words);
-    while let Some(token) = tokens.next_token(flags.as_slice()) {
-        match token {
-            Ok(Token::Flag { flag, value, .. }) if flag.name == WRITE_OUT.name => {
-                parsed.values.set(&OUTPUT, &value)?
-            }
-            Ok(Token::Flag { flag, value, .. }) => {
-                secret::check(flag.name, &value)?;
-                // Only boolean flags can fail validation: the others are strings or lists.
-                parsed
-                    .values
-                    .set(&flag, &value)
-                    .map_err(|_| format!("--{} must be true or false, not {value:?}", flag.name))?
-            }
-            Ok(Token::Argument(word)) => parsed.arguments.push(word),
-            Ok(Token::Separator) => {
-                parsed.arguments.extend_from_slice(tokens.rest());
-                break;
-            }
-            Err(error) if error.kind == SyntaxErrorKind::MissingValue => {
-                let flag = flags.iter().find(|flag| flag.name == error.name);
-                let needs =
-                    |flag: &Spec| format!("--{} needs a value: {}", flag.name, flag.placeholder);
-                return Err(flag.map_or(error.message, needs));
-            }
-            Err(error) if command.takes_server_flags => parsed.arguments.push(error.word),
-            Err(error) => {
-                let word = error.word.to_string_lossy();
-                let path = command.path;
-                return Err(format!("unknown flag {word}; `etcd {path} --help` lists the flags"));
-            }
-        }
-    }
-    Ok(parsed)
-}
-
-pub(crate) fn help(command: &Command) -> String {
-    let Command { path, usage, about, description, .. } = command;
-    let example = command.examples().join("\n  ");
-    let more = if command.takes_server_flags { " [flags of the server]" } else { "" };
-    let mut out = format!(
-        "{about}.\n\nUsage:\n\n  etcd {path} {usage}{more}\n\n{description}\n\n\
-         Example:\n\n  {example}\n\nFlags:\n\n"
-    );
-    for flag in command.flags.iter().chain(command.inherited) {
-        let gap = if flag.kind == Kind::Bool { "" } else { " " };
-        let Spec { name, placeholder, help, .. } = flag;
-        let default = match flag.default {
-            "" | "false" => String::new(),
-            default => format!(" Default: {default}"),
-        };
-        let short = flag.short.map(|letter| format!("-{letter}, ")).unwrap_or_default();
-        // Writing to a `String` cannot fail.
-        let _ = writeln!(out, "  {short}--{name}{gap}{placeholder}\n    {help}{default}");
-    }
-    out + "  --help\n    Show this help.\n"
 }
 
 /// The parsed command line of a subcommand. An empty value counts as not given.
@@ -289,12 +221,15 @@ impl Args {
 
 #[cfg(test)]
 mod tests {
+    use std::ffi::OsString;
+
     use super::*;
-    use crate::cert::commands::find;
+    use etcd_base::args::HELP;
+    use etcd_command::go_flags;
 
     fn parse(command: &str, words: &[&str]) -> Result<Args, String> {
         let words: Vec<_> = words.iter().map(OsString::from).collect();
-        super::parse(find(command).unwrap(), &words).map(Args::from)
+        go_flags::parse(ETCD.find(&format!("cert {command}")).unwrap(), &words).map(Args::from)
     }
 
     #[test]

@@ -1,69 +1,15 @@
 //! The output of an `etcd cert` command, as text or as JSON.
 
-use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::path::Path;
 
 use serde_json::{Map, Value, json};
 
-use super::command::{OUTPUT, WRITE_OUT};
-use etcd_base::args::{Dialect, SyntaxErrorKind, Token, Tokenizer};
+use etcd_command::go_flags::{Output, USAGE_EXIT_CODE};
 use etcd_command::guard::{GuardError, Plan};
 use etcd_config::Exit;
 use etcd_installation::CertTask;
 use etcd_pki::certs::{Action, CertError, Step};
-
-/// Exit code for an invalid command line.
-pub(crate) const USAGE_EXIT_CODE: i32 = 2;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Output {
-    Text,
-    Json,
-}
-
-impl Output {
-    pub(crate) fn of(value: Option<&str>) -> Result<Self, String> {
-        match value {
-            None | Some("text" | "simple") => Ok(Self::Text),
-            Some("json") => Ok(Self::Json),
-            Some(other) => Err(format!("--output must be text or json, not {other:?}")),
-        }
-    }
-
-    /// Takes `--output`, `--write-out` and `-w` out of a command line that may not parse. Returns the
-    /// format and the other words.
-    pub(crate) fn split(words: &[OsString]) -> Result<(Self, Vec<OsString>), String> {
-        let mut output = Self::Text;
-        let mut others = Vec::new();
-        let words = with_format_separated(words);
-        let mut tokens = Tokenizer::new(Dialect::Go, &words);
-        while let Some(token) = tokens.next_token([OUTPUT.spec, WRITE_OUT.spec].as_slice()) {
-            match token {
-                Ok(Token::Flag { value, .. }) => output = Self::of(Some(&value))?,
-                Ok(Token::Argument(word)) => others.push(word),
-                Ok(Token::Separator) => others.push("--".into()),
-                Err(error) if error.kind == SyntaxErrorKind::MissingValue => {
-                    return Err(error.message);
-                }
-                Err(error) => others.push(error.word),
-            }
-        }
-        Ok((output, others))
-    }
-
-    /// The format for a usage error.
-    pub(crate) fn requested(words: &[OsString]) -> Self {
-        Self::split(words).map_or(Self::Text, |(output, _)| output)
-    }
-}
-
-/// Rewrites etcdctl's `-wjson`, which in the server's syntax would be the name of a flag.
-pub(crate) fn with_format_separated(words: &[OsString]) -> Vec<OsString> {
-    let separated =
-        |word: &OsString| if word == "-wjson" { "-w=json".into() } else { word.clone() };
-    words.iter().map(separated).collect()
-}
 
 /// A command's output. Commands fill in both the text and the JSON form.
 #[derive(Debug, Default)]
@@ -284,14 +230,11 @@ impl CommandError {
                 (1, message)
             }
         };
-        let stdout = match output {
-            Output::Text => String::new(),
-            Output::Json if needs_token => {
-                format!("{:#}\n", json!({ "error": message, "needs_token": true }))
-            }
-            Output::Json => format!("{:#}\n", json!({ "error": message })),
-        };
-        Exit { code, stdout, stderr: format!("{program}: {message}\n") }
+        let mut exit = output.error(program, code, &message);
+        if needs_token && output == Output::Json {
+            exit.stdout = format!("{:#}\n", json!({ "error": message, "needs_token": true }));
+        }
+        exit
     }
 }
 

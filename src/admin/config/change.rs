@@ -3,13 +3,14 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use crate::cert::command::{Args, OUTPUT, command, perform_as};
+use crate::cert::command::{Args, command, perform_as};
 use crate::cert::context::{self, Context};
 use crate::cert::report::{CommandError, Report};
 use crate::machine::{service, systemctl, write_keeping_access};
 use etcd_base::args::flags;
 use etcd_base::args::suggest::nearest;
 use etcd_command::Command;
+use etcd_command::go_flags::OUTPUT;
 use etcd_command::guard::DRY_RUN;
 use etcd_config::stack::Layer;
 use etcd_config::{Launch, Loaded, server_flags};

@@ -5,14 +5,11 @@ pub(crate) mod change;
 
 use std::ffi::{OsStr, OsString};
 use std::fmt::Write as _;
-use std::process::ExitCode;
 
-use crate::cert::execute;
 use crate::key_advice::advise_for;
 use etcd_base::memory;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::phrase::Phrase;
-use etcd_command::dispatch::finish;
 use etcd_config::key_sources;
 use etcd_config::{
     self as config, Checked, Config, Encryption, Exit, KeySource, Launch, Loaded, Tls,
@@ -34,16 +31,6 @@ Usage:
   etcd config unset NAME... [--config-file FILE]
     Change settings in the file from which the member reads them.
 ";
-
-/// Runs `etcd config set` or `etcd config unset`. `None` if `args` name another subcommand.
-pub fn change(
-    args: &[OsString],
-    env: impl IntoIterator<Item = (String, String)>,
-) -> Option<ExitCode> {
-    let (name, rest) = args.split_first()?;
-    let command = [&change::SET, &change::UNSET].into_iter().find(|it| name == it.name())?;
-    Some(finish(execute("etcd config", command, rest, env)))
-}
 
 /// Runs the subcommand in `args`, the arguments after `etcd config`. The exit code is 0 for a valid
 /// configuration, 1 for an invalid one, and 2 for a usage error.

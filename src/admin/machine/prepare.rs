@@ -8,12 +8,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use zeroize::Zeroizing;
 
-use crate::cert::command::{Args, OUTPUT, WRITE_OUT, command, perform_as};
+use crate::cert::command::{Args, command, perform_as};
 use crate::cert::context::{self, Context, timestamp};
 use crate::cert::report::{CommandError, Report};
 use etcd_base::args::flags;
 use etcd_base::types::url::Url;
 use etcd_command::Command;
+use etcd_command::go_flags::{OUTPUT, WRITE_OUT};
 use etcd_command::guard::{DRY_RUN, Plan};
 use etcd_installation::CertTask;
 use etcd_pki::certs::{

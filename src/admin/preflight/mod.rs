@@ -16,9 +16,9 @@ use serde_json::json;
 use self::report::Report;
 use self::running::Access;
 use self::source::Source;
-use crate::cert::command::{OUTPUT, WRITE_OUT};
-use crate::cert::report::Output;
 use etcd_base::args::flags;
+use etcd_command::go_flags::Output;
+use etcd_command::go_flags::{OUTPUT, WRITE_OUT};
 use etcd_config::{Exit, Launch, misspelt_protections};
 
 flags! { pub(super) FLAGS + [WRITE_OUT, OUTPUT];

@@ -4,8 +4,8 @@ use std::fmt::{Display, Write as _};
 
 use serde_json::json;
 
-use crate::cert::report::Output;
 use crate::checklist::{Checklist, Finding, Severity};
+use etcd_command::go_flags::Output;
 use etcd_config::Exit;
 
 #[derive(Default)]

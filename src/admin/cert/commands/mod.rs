@@ -16,9 +16,8 @@ pub mod status;
 pub(crate) mod token;
 pub(crate) mod verify;
 
-use std::fmt::Write as _;
-
 use crate::daemon::ETCD;
+use etcd_base::args::Dialect;
 use etcd_command::Command;
 
 pub static GROUP: Command = Command {
@@ -41,6 +40,7 @@ The package keeps ca/ in /etc/etcd/pki-issuer instead, where only root and the i
 No command replaces a file unless its help says so, and every command may be run again.
 `etcd cert COMMAND --help` explains a command. Exit codes: 0 success, 1 failed or needs attention,
 2 expired (status), or a wrong command line.",
+    dialect: Dialect::Go,
     ..Command::new(
         &ETCD,
         "cert",
@@ -48,18 +48,3 @@ No command replaces a file unless its help says so, and every command may be run
         "Issues, checks, renews and revokes certificates",
     )
 };
-
-pub(super) fn find(name: &str) -> Option<&'static Command> {
-    GROUP.subcommands().into_iter().find(|command| command.name() == name)
-}
-
-/// The text of `etcd cert --help`.
-pub(super) fn overview() -> String {
-    let Command { about, usage, description, .. } = GROUP;
-    let mut out = format!("{about}.\n\nUsage:\n\n  etcd cert {usage}\n\nCommands:\n\n");
-    for command in GROUP.visible_subcommands() {
-        // Writing to a string cannot fail.
-        let _ = writeln!(out, "  {:13} {}.", command.name(), command.about);
-    }
-    format!("{out}\n{description}\n")
-}

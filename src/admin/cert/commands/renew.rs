@@ -387,8 +387,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::cert::command::parse;
-    use crate::cert::report::Output;
+    use etcd_command::go_flags::Output;
+    use etcd_command::go_flags::parse;
     use etcd_pki::certs::{Leaf, Lifetimes, Purpose};
 
     const NOW: Duration = Duration::from_secs(1_800_000_000);

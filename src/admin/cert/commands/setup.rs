@@ -1,11 +1,12 @@
 //! `etcd cert setup`: the work on certificates that needs root, before each start of the service.
 
-use crate::cert::command::{Args, command, parse, perform};
+use crate::cert::command::{Args, command, perform};
 use crate::cert::commands::{init, renew};
 use crate::cert::context::{self, Context};
 use crate::cert::report::{CommandError, Report};
 use crate::machine;
 use etcd_command::Command;
+use etcd_command::go_flags::parse;
 use etcd_config::Config;
 use etcd_pki::certs::{CertError, Layout, Pki, Side, separate_cas};
 use etcd_pki::issuer::Addresses;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::Member;
 use super::prepared::check_expiry;
-use crate::cert::command::{Args, NOW, parse};
+use crate::cert::command::{Args, NOW};
 use crate::cert::commands::init;
 use crate::cert::context;
 use crate::cert::report::{CommandError, Report};
@@ -17,6 +17,7 @@ use crate::machine::systemctl;
 use crate::machine::waiting::{DEFAULT_TIMEOUT, Waiting};
 use etcd_base::tasks::Supervisor;
 use etcd_base::types::clock::unix_time;
+use etcd_command::go_flags::parse;
 use etcd_pki::certs::{Layout, Lifetimes, Pki};
 use etcd_pki::issuer::{FirstToken, IssuerAddress, RollCall, Token};
 

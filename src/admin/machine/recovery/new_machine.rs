@@ -1,7 +1,7 @@
 //! The settings and certificates that `--root-key` gives a machine which was never a member.
 
 use super::{ENCRYPTION_KEY, ROOT_KEY};
-use crate::cert::command::{Args, parse};
+use crate::cert::command::Args;
 use crate::cert::commands::init;
 use crate::cert::commands::recover::{ISSUER, has_other_members};
 use crate::cert::context::{self, Context};
@@ -10,6 +10,7 @@ use crate::machine::settings::{Settings, is_foreign};
 use crate::machine::{Machine, master_key};
 use etcd_base::types::url::Url;
 use etcd_cluster::startup::awaited_recovery_file;
+use etcd_command::go_flags::parse;
 use etcd_config::{Config, KeySource};
 use etcd_installation::CertTask;
 use etcd_pki::certs::{Key, Lifetimes, Pki, Step, certificates_in};
