@@ -6,9 +6,9 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use super::cert::command::warn_of_variables;
 use super::cert::commands as cert;
 use super::cert::explain;
+use super::handler::warn_of_variables;
 use super::{machine, preflight};
 use etcd_base::args::Dialect;
 use etcd_base::types::version::Level;

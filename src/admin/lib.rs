@@ -14,14 +14,19 @@
 )]
 
 pub mod application;
+mod args;
 pub mod cert;
 pub mod checklist;
 pub mod config;
 pub mod daemon;
 pub mod daemon_help;
+mod error;
+mod flags;
+mod handler;
 pub mod key_advice;
 pub mod label_pods;
 pub mod machine;
 pub mod preflight;
 pub mod reload;
+mod report;
 pub mod user_certificate;

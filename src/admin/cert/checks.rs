@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use super::report::Report;
 use crate::checklist::{Check, Checklist};
+use crate::report::Report;
 
 struct Row<'a> {
     outcome: &'static str,

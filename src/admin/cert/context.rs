@@ -5,8 +5,9 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::command::{ADDRESS, Args, PKI_DIR};
-use super::report::CommandError;
+use crate::args::Args;
+use crate::error::CommandError;
+use crate::flags::{ADDRESS, PKI_DIR};
 use crate::machine::Machine;
 use crate::machine::settings::is_foreign;
 use crate::user_certificate;

@@ -8,9 +8,10 @@ use std::time::Duration;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 
-use super::command::{Args, CACERT, TIMEOUT};
 use super::context;
-use super::report::CommandError;
+use crate::args::Args;
+use crate::error::CommandError;
+use crate::flags::{CACERT, TIMEOUT};
 use etcd_base::types::url::{Scheme, Url};
 use etcd_config::{Tls, TlsLimits};
 use etcd_net::transport::{

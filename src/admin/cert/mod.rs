@@ -1,11 +1,9 @@
 //! `etcd cert …`: issues, checks, renews and revokes certificates.
 
 mod checks;
-pub mod command;
 pub(crate) mod commands;
 pub(crate) mod context;
 mod handshake;
-pub(crate) mod report;
 
 use std::ffi::OsString;
 

@@ -3,10 +3,12 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use crate::cert::command::{Args, command, perform_as};
+use crate::args::Args;
 use crate::cert::context::{self, Context};
-use crate::cert::report::{CommandError, Report};
+use crate::error::CommandError;
+use crate::handler::{command, perform_as};
 use crate::machine::{service, systemctl, write_keeping_access};
+use crate::report::Report;
 use etcd_base::args::flags;
 use etcd_base::args::suggest::nearest;
 use etcd_command::Command;

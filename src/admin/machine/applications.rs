@@ -13,9 +13,11 @@ use serde_json::json;
 
 use super::systemctl;
 use crate::application::{Application, DEFAULT_DIR, files_in, protected};
-use crate::cert::command::{Args, PKI_DIR};
+use crate::args::Args;
 use crate::cert::context;
-use crate::cert::report::{CommandError, Report};
+use crate::error::CommandError;
+use crate::flags::PKI_DIR;
+use crate::report::Report;
 use etcd_base::args::{Flag, flags};
 use etcd_base::files::{Resolved, parent};
 use etcd_base::types::hash::sha256;

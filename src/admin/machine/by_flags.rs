@@ -3,7 +3,7 @@
 
 use super::service;
 use crate::cert::context::Context;
-use crate::cert::report::CommandError;
+use crate::error::CommandError;
 use etcd_config::Loaded;
 use etcd_config::stack::Layer;
 use etcd_installation::Installation;

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use super::joined::{Joined, how_to_rejoin};
 use super::waiting::call_issuer;
-use crate::cert::command::Args;
+use crate::args::Args;
 use crate::cert::context::{self, Context};
-use crate::cert::report::CommandError;
+use crate::error::CommandError;
 use etcd_base::files::Resolved;
 use etcd_base::types::hash::sha256;
 use etcd_base::types::hex::hex;

@@ -3,9 +3,11 @@
 
 use std::io::{self, BufRead as _, BufReader, Read};
 
-use crate::cert::command::{ADDRESS, Args, KEY_TYPE, NOW, SAN, command, perform_as};
+use crate::args::Args;
 use crate::cert::context::{self, Context};
-use crate::cert::report::{CommandError, Report};
+use crate::error::CommandError;
+use crate::flags::{ADDRESS, KEY_TYPE, NOW, SAN};
+use crate::handler::{command, perform_as};
 use crate::machine::Machine;
 use crate::machine::applications::{self, Registration};
 use crate::machine::enrolment::{Enrolment, NewKeys, Root, other_root};
@@ -13,6 +15,7 @@ use crate::machine::joined::{Joined, certificate_problem, kept};
 use crate::machine::local_member::CONFIG_FILE;
 use crate::machine::member::Member;
 use crate::machine::other_member::Setup;
+use crate::report::Report;
 use crate::user_certificate::Login;
 use etcd_base::args::{Flag, Spec, flags};
 use etcd_base::files::Resolved;

@@ -6,9 +6,10 @@ use std::path::PathBuf;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 
-use crate::cert::command::Args;
+use crate::args::Args;
 use crate::cert::context::{self, Context};
-use crate::cert::report::{CommandError, Report};
+use crate::error::CommandError;
+use crate::report::Report;
 use etcd_base::types::url::Url;
 use etcd_installation::CertTask;
 use etcd_pki::certs::{

@@ -1,9 +1,10 @@
 //! The member through which `etcd leave` and `etcd cert revoke` find the cluster of their CA.
 
 use super::Machine;
-use crate::cert::command::{Args, PKI_DIR};
+use crate::args::Args;
 use crate::cert::context::{self, Context};
-use crate::cert::report::CommandError;
+use crate::error::CommandError;
+use crate::flags::PKI_DIR;
 use etcd_base::args::Flag;
 use etcd_config::Config;
 use etcd_installation::{Certificates, Installation};

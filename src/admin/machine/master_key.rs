@@ -4,7 +4,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use crate::cert::context;
-use crate::cert::report::CommandError;
+use crate::error::CommandError;
 use crate::machine::Machine;
 use etcd_base::files::Account;
 use etcd_command::guard::{GuardError, Harm, Plan};

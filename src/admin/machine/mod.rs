@@ -28,8 +28,8 @@ use std::path::{Path, PathBuf};
 
 use crate::cert::commands::init;
 use crate::cert::context::{self, Context};
-use crate::cert::report::CommandError;
 use crate::config::change;
+use crate::error::CommandError;
 use etcd_base::files::{Access, Replacement, parent, replace};
 use etcd_cluster::startup::stored_identity;
 use etcd_config::stack::Layer;

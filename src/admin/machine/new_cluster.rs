@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::cert::report::Report;
+use crate::report::Report;
 use etcd_config::{ClusterState, Config, near_quota_file};
 use etcd_pki::certs::{New, write_all};
 use etcd_storage::datadir::may_hold_data;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::{Machine, systemctl};
 use crate::cert::context::{self, Context};
-use crate::cert::report::CommandError;
+use crate::error::CommandError;
 use etcd_base::types::shell::shell_path;
 use etcd_base::types::url::Url;
 use etcd_cluster::startup::awaited_recovery_file;

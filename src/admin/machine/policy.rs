@@ -2,9 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::cert::report::{CommandError, Report};
+use crate::error::CommandError;
 use crate::machine::settings::Settings;
 use crate::machine::{Machine, systemctl, write_keeping_access};
+use crate::report::Report;
 use etcd_config::policy::Item;
 use etcd_config::{AuditOutput, Policy, Service};
 use etcd_pki::certs::{Step, read};

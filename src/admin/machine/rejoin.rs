@@ -1,11 +1,14 @@
 //! `etcd rejoin`: repairs this machine's member.
 
 use super::join::{FLAGS, refuse_other_member, token};
-use crate::cert::command::{Args, KEY_TYPE, command, perform_as};
+use crate::args::Args;
 use crate::cert::context::{self, Context};
-use crate::cert::report::{CommandError, Report};
+use crate::error::CommandError;
+use crate::flags::KEY_TYPE;
+use crate::handler::{command, perform_as};
 use crate::machine::local_member::CONFIG_FILE;
 use crate::machine::member::Member;
+use crate::report::Report;
 use etcd_command::Command;
 use etcd_pki::issuer::Role;
 

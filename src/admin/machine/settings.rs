@@ -5,7 +5,7 @@ use std::net::{IpAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use crate::cert::context;
-use crate::cert::report::CommandError;
+use crate::error::CommandError;
 use etcd_base::types::url::{Scheme, Url};
 use etcd_config::policy::Item;
 use etcd_config::yaml::{self, Content, YamlError};

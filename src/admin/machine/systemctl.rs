@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::cert::context::block_on;
-use crate::cert::report::CommandError;
+use crate::error::CommandError;
 use etcd_base::types::phrase::Phrase;
 use etcd_base::types::shell::shell_word;
 use etcd_cluster::startup::{Inquiry, peer_credentials};

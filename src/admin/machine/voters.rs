@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 
 use crate::cert::context;
-use crate::cert::report::CommandError;
+use crate::error::CommandError;
 use etcd_cluster::startup::{Inquiry, peer_credentials, stored_identity};
 use etcd_config::{Config, MemberFile};
 use etcd_installation::{Advice, Installation};

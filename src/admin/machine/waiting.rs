@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use super::join::TIMEOUT;
-use crate::cert::command::Args;
-use crate::cert::report::CommandError;
+use crate::args::Args;
+use crate::error::CommandError;
 use etcd_pki::issuer::{IssuerError, Token};
 
 /// For each step: reaching the issuer, the admission, and the promotion.

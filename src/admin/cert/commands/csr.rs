@@ -3,9 +3,12 @@
 
 use std::path::Path;
 
-use crate::cert::command::{Args, FORCE, KEY_TYPE, SAN, TTL, command, perform};
+use crate::args::Args;
 use crate::cert::context::{self, Context, timestamp};
-use crate::cert::report::{CommandError, Report};
+use crate::error::CommandError;
+use crate::flags::{FORCE, KEY_TYPE, SAN, TTL};
+use crate::handler::{command, perform};
+use crate::report::Report;
 use etcd_base::args::flags;
 use etcd_base::types::hex::hex;
 use etcd_command::Command;

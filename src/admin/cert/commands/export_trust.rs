@@ -1,8 +1,11 @@
 //! `etcd cert export-trust`: prints the root certificate and its fingerprints.
 
-use crate::cert::command::{Args, FORCE, command, perform};
+use crate::args::Args;
 use crate::cert::context::{self, Context, fingerprint, timestamp};
-use crate::cert::report::{CommandError, Report};
+use crate::error::CommandError;
+use crate::flags::FORCE;
+use crate::handler::{command, perform};
+use crate::report::Report;
 use etcd_base::args::flags;
 use etcd_command::Command;
 use etcd_pki::certs::{Action, New, Owner, Step, read, write_all};

@@ -1,9 +1,12 @@
 //! `etcd cert issue`: issues a certificate for another machine or a client.
 
-use crate::cert::command::{Args, FORCE, KEY_TYPE, SAN, TTL, command, perform};
+use crate::args::Args;
 use crate::cert::context::{self, Context};
-use crate::cert::report::{CommandError, Report};
+use crate::error::CommandError;
+use crate::flags::{FORCE, KEY_TYPE, SAN, TTL};
+use crate::handler::{command, perform};
 use crate::machine::settings::client_urls;
+use crate::report::Report;
 use etcd_base::args::flags;
 use etcd_base::files::parent;
 use etcd_base::types::hex::hex;

@@ -4,9 +4,11 @@ use std::collections::{HashMap, HashSet};
 
 use serde_json::json;
 
-use crate::cert::command::{Args, command, perform};
+use crate::args::Args;
 use crate::cert::context::{self, Context, timestamp};
-use crate::cert::report::{CommandError, Report};
+use crate::error::CommandError;
+use crate::handler::{command, perform};
+use crate::report::Report;
 use etcd_base::types::hex::hex;
 use etcd_command::Command;
 use etcd_pki::certs::{

@@ -1,8 +1,10 @@
 //! `etcd cert names`: the names that every member's server certificate has.
 
-use crate::cert::command::{Args, command, perform};
+use crate::args::Args;
 use crate::cert::context::{self, Context};
-use crate::cert::report::{CommandError, Report};
+use crate::error::CommandError;
+use crate::handler::{command, perform};
+use crate::report::Report;
 use etcd_command::Command;
 use etcd_installation::CertTask;
 use etcd_pki::certs::{Pki, Purpose, Wanted};

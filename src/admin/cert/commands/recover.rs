@@ -1,11 +1,13 @@
 //! `etcd cert recover`: makes this machine an issuer from the saved root key.
 
-use crate::cert::command::{Args, command, perform};
+use crate::args::Args;
 use crate::cert::commands::{renew, setup};
 use crate::cert::context::{self, Context};
-use crate::cert::report::{CommandError, Report};
+use crate::error::CommandError;
+use crate::handler::{command, perform};
 use crate::machine::Machine;
 use crate::machine::systemctl;
+use crate::report::Report;
 use etcd_base::args::{Flag, flags};
 use etcd_base::types::history::HistoryId;
 use etcd_base::types::origin::Origin;

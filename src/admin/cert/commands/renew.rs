@@ -2,10 +2,13 @@
 
 use serde_json::json;
 
-use crate::cert::command::{Args, KEY_TYPE, command, perform};
+use crate::args::Args;
 use crate::cert::context::{self, Context, short_duration};
-use crate::cert::report::{CommandError, Report};
+use crate::error::CommandError;
+use crate::flags::KEY_TYPE;
+use crate::handler::{command, perform};
 use crate::machine::applications::{self, APPLICATIONS_DIR};
+use crate::report::Report;
 use etcd_base::args::flags;
 use etcd_base::types::hash::sha256;
 use etcd_cluster::renewal::{Outcome, Poll, Renewal, Signer, TrustUpdater};

@@ -4,9 +4,12 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::cert::command::{Args, ENDPOINTS, command, perform};
+use crate::args::Args;
 use crate::cert::context::{self, Context};
-use crate::cert::report::{CommandError, Report};
+use crate::error::CommandError;
+use crate::flags::ENDPOINTS;
+use crate::handler::{command, perform};
+use crate::report::Report;
 use etcd_audit::AuditLog;
 use etcd_base::args::{Flag, flags};
 use etcd_base::systemd::Notifier;

@@ -1,10 +1,12 @@
 //! `etcd cert setup`: the work on certificates that needs root, before each start of the service.
 
-use crate::cert::command::{Args, command, perform};
+use crate::args::Args;
 use crate::cert::commands::{init, renew};
 use crate::cert::context::{self, Context};
-use crate::cert::report::{CommandError, Report};
+use crate::error::CommandError;
+use crate::handler::{command, perform};
 use crate::machine;
+use crate::report::Report;
 use etcd_command::Command;
 use etcd_command::go_flags::parse;
 use etcd_config::Config;

@@ -5,11 +5,14 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::cert::command::{Args, TIMEOUT, command, perform};
+use crate::args::Args;
 use crate::cert::context::{self, Context, short_duration, timestamp};
 use crate::cert::handshake::{self, Probe, Prober, load_pair};
-use crate::cert::report::{CommandError, Report};
+use crate::error::CommandError;
+use crate::flags::TIMEOUT;
+use crate::handler::{command, perform};
 use crate::key_advice::chmod_command;
+use crate::report::Report;
 use etcd_base::args::flags;
 use etcd_base::types::hex::hex;
 use etcd_cluster::renewal::TrustUpdater;

@@ -5,10 +5,12 @@ use std::time::Duration;
 use serde_json::json;
 use zeroize::Zeroizing;
 
-use crate::cert::command::{Args, command, perform};
+use crate::args::Args;
 use crate::cert::context::{self, Context, short_duration, timestamp};
-use crate::cert::report::{CommandError, Report};
+use crate::error::CommandError;
+use crate::handler::{command, perform};
 use crate::machine::Machine;
+use crate::report::Report;
 use etcd_base::args::{Flag, flags, octal};
 use etcd_base::types::go_formats;
 use etcd_base::types::hash::sha256;

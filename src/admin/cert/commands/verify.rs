@@ -3,13 +3,16 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use crate::args::Args;
 use crate::cert::checks::render;
-use crate::cert::command::{Args, CACERT, TIMEOUT, command, perform};
 use crate::cert::context::{self, Context, short_duration, timestamp};
 use crate::cert::handshake::{self, Probe, Prober, load_pair};
-use crate::cert::report::{CommandError, Report};
 use crate::checklist::Checklist;
+use crate::error::CommandError;
+use crate::flags::{CACERT, TIMEOUT};
+use crate::handler::{command, perform};
 use crate::key_advice::chmod_command;
+use crate::report::Report;
 use etcd_base::args::flags;
 use etcd_base::types::hex::hex;
 use etcd_base::types::url::Url;

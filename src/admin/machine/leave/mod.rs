@@ -5,13 +5,15 @@ mod this_machine;
 
 use std::time::{Duration, Instant};
 
-use crate::cert::command::{Args, command, perform_as};
+use crate::args::Args;
 use crate::cert::commands::{revoke, setup};
 use crate::cert::context::{self, Context};
-use crate::cert::report::{CommandError, Report};
+use crate::error::CommandError;
+use crate::handler::{command, perform_as};
 use crate::machine::Machine;
 use crate::machine::local_member::{self, CONFIG_FILE, ENDPOINTS};
 use crate::machine::voters::Voters;
+use crate::report::Report;
 use etcd_base::args::flags;
 use etcd_base::files::Stamp;
 use etcd_command::Command;

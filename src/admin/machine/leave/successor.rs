@@ -3,7 +3,7 @@
 use super::{Departure, FORCE};
 use crate::cert::commands::revoke;
 use crate::cert::context;
-use crate::cert::report::CommandError;
+use crate::error::CommandError;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::hex::hex;
 use etcd_installation::{CertTask, RotationStep};

@@ -6,8 +6,9 @@ use std::path::PathBuf;
 
 use super::Departure;
 use crate::cert::context;
-use crate::cert::report::{CommandError, Report};
+use crate::error::CommandError;
 use crate::machine::systemctl;
+use crate::report::Report;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::hex::hex;
 use etcd_cluster::renewal::TrustUpdater;

@@ -1,11 +1,11 @@
 //! The certificates of a member that joins or is repaired.
 
 use super::Member;
-use crate::cert::command::SAN;
 use crate::cert::commands::init::named_host;
 use crate::cert::commands::renew;
 use crate::cert::context;
-use crate::cert::report::CommandError;
+use crate::error::CommandError;
+use crate::flags::SAN;
 use crate::machine::settings::NAME;
 use etcd_base::types::url::Url;
 use etcd_cluster::renewal::request_admin;

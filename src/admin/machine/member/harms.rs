@@ -2,7 +2,7 @@
 
 use super::{Member, sole_store};
 use crate::cert::context;
-use crate::cert::report::CommandError;
+use crate::error::CommandError;
 use crate::machine::voters::{Voters, member_file, names};
 use etcd_base::types::origin::Origin;
 use etcd_base::types::url::Url;

@@ -11,9 +11,10 @@ mod repeated;
 mod sole_store;
 
 use super::enrolment::{Enrolment, NewKeys, Root, other_root};
-use crate::cert::command::{Args, NOW, SAN};
+use crate::args::Args;
 use crate::cert::context::{self, Context};
-use crate::cert::report::{CommandError, Report};
+use crate::error::CommandError;
+use crate::flags::{NOW, SAN};
 use crate::machine::Machine;
 use crate::machine::join::{
     CLIENT_URL, CONFIG_OUT, DATA_DIR, FORCE, PEER_URL, TIMEOUT, member_of_others,
@@ -26,6 +27,7 @@ use crate::machine::settings::{
 };
 use crate::machine::systemctl;
 use crate::machine::waiting::DEFAULT_TIMEOUT;
+use crate::report::Report;
 use etcd_base::types::url::{Scheme, Url};
 use etcd_cluster::startup::{self, stored_identity};
 use etcd_command::guard::{DRY_RUN, Harm, Plan};

@@ -2,9 +2,9 @@
 
 use super::Member;
 use super::registration::{ADMISSION, not_admitted};
-use crate::cert::command::Args;
+use crate::args::Args;
 use crate::cert::context;
-use crate::cert::report::CommandError;
+use crate::error::CommandError;
 use crate::machine::join::ENCRYPTION_KEY;
 use crate::machine::master_key;
 use crate::machine::policy::Adoption;

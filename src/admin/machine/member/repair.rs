@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use super::harms::ends_own_cluster;
 use super::{DEFAULT_TIMEOUT, Member, report_wait};
-use crate::cert::command::NOW;
 use crate::cert::context;
-use crate::cert::report::{CommandError, Report};
+use crate::error::CommandError;
+use crate::flags::NOW;
 use crate::machine::join::{FORCE, TIMEOUT};
 use crate::machine::settings::{INITIAL_CLUSTER, INITIAL_STATE};
 use crate::machine::systemctl;
 use crate::machine::voters::member_file;
+use crate::report::Report;
 use etcd_base::types::url::Url;
 use etcd_cluster::startup::{self, RejoinError};
 use etcd_command::guard::{Harm, Plan};

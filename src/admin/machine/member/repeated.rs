@@ -3,14 +3,15 @@
 use std::path::Path;
 
 use super::Member;
-use crate::cert::command::NOW;
 use crate::cert::context;
-use crate::cert::report::{CommandError, Report};
+use crate::error::CommandError;
+use crate::flags::NOW;
 use crate::machine::enrolment::{Root, pending_keys};
 use crate::machine::join::{ENCRYPTION_KEY, TIMEOUT};
 use crate::machine::joined::{Joined, certificate_problem, how_to_rejoin, kept};
 use crate::machine::systemctl;
 use crate::machine::waiting::DEFAULT_TIMEOUT;
+use crate::report::Report;
 use etcd_cluster::startup::{stored_identity, unfinished_join_in};
 use etcd_command::guard::Plan;
 use etcd_config::ClusterState;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::cert::context;
-use crate::cert::report::CommandError;
+use crate::error::CommandError;
 use etcd_cluster::startup::{Inquiry, is_sole_member, peer_credentials, stored_identity};
 use etcd_config::Config;
 use etcd_installation::{Advice, Installation};

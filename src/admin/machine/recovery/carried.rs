@@ -2,7 +2,7 @@
 
 use super::sources::{Data, Source, run_etcdctl};
 use super::{IDENTITY, TIMELINE};
-use crate::cert::command::Args;
+use crate::args::Args;
 use crate::cert::context::Context;
 use etcd_backup::Attachments;
 use etcd_config::Policy;

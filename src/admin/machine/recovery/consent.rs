@@ -4,8 +4,8 @@ use std::io::{IsTerminal, stdin};
 
 use super::FORCE;
 use super::steps::Recovery;
-use crate::cert::command::Args;
-use crate::cert::report::CommandError;
+use crate::args::Args;
+use crate::error::CommandError;
 use etcd_command::guard::{Consent, Decision, GuardError, Harm, Plan, prompt};
 use etcd_installation::Advice;
 use etcd_lifecycle::{Objection, RecoveryFacts, RecoveryPlan};

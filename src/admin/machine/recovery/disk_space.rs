@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::{io, iter};
 
 use super::sources::Source;
-use crate::cert::report::CommandError;
+use crate::error::CommandError;
 use etcd_config::Config;
 use etcd_storage::datadir::StoppedMember;
 use etcd_storage::disk_space::{Space, is_full, reserve_for};

@@ -1,8 +1,8 @@
 //! The settings and the master key of the member that is recovered.
 
 use super::{ENCRYPTION_KEY, KEY_FILE};
-use crate::cert::command::Args;
-use crate::cert::report::CommandError;
+use crate::args::Args;
+use crate::error::CommandError;
 use crate::machine::Machine;
 use crate::machine::settings::is_foreign;
 use etcd_config::{Config, KeySource};

@@ -17,10 +17,13 @@ use rustix::process::umask;
 
 use super::Machine;
 use super::local_member::CONFIG_FILE;
-use crate::cert::command::{ADDRESS, Args, command, perform_as};
+use crate::args::Args;
 use crate::cert::commands::recover::{ISSUER, TRUST};
 use crate::cert::context::{self, Context};
-use crate::cert::report::{CommandError, Report};
+use crate::error::CommandError;
+use crate::flags::ADDRESS;
+use crate::handler::{command, perform_as};
+use crate::report::Report;
 use etcd_base::args::flags;
 use etcd_command::Command;
 use etcd_command::guard::{ACCEPT_LOSS, DRY_RUN, YES};

@@ -1,13 +1,14 @@
 //! The settings and certificates that `--root-key` gives a machine which was never a member.
 
 use super::{ENCRYPTION_KEY, ROOT_KEY};
-use crate::cert::command::Args;
+use crate::args::Args;
 use crate::cert::commands::init;
 use crate::cert::commands::recover::{ISSUER, has_other_members};
 use crate::cert::context::{self, Context};
-use crate::cert::report::{CommandError, Report};
+use crate::error::CommandError;
 use crate::machine::settings::{Settings, is_foreign};
 use crate::machine::{Machine, master_key};
+use crate::report::Report;
 use etcd_base::types::url::Url;
 use etcd_cluster::startup::awaited_recovery_file;
 use etcd_command::go_flags::parse;

@@ -4,9 +4,9 @@ use serde_json::json;
 
 use super::sources::Date;
 use super::steps::Recovery;
-use crate::cert::command::Args;
+use crate::args::Args;
 use crate::cert::context::{short_duration, timestamp};
-use crate::cert::report::Report;
+use crate::report::Report;
 use etcd_base::types::clock::unix_time;
 use etcd_command::go_flags::OUTPUT;
 use etcd_lifecycle::{ListedMember, Position, RecoveryFacts, RecoveryPlan, Standing};

@@ -12,9 +12,9 @@ use time::{OffsetDateTime, PrimitiveDateTime};
 
 use super::disk_space::DiskSpace;
 use super::{ARCHIVE, IDENTITY, TIMELINE, TO_REVISION, TO_TIME};
-use crate::cert::command::Args;
+use crate::args::Args;
 use crate::cert::context::{self, Context};
-use crate::cert::report::CommandError;
+use crate::error::CommandError;
 use etcd_backup::contents::Contents;
 use etcd_backup::encryption::Identities;
 use etcd_backup::own_data::snapshot;

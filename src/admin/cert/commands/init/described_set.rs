@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::cert::command::Args;
+use crate::args::Args;
 use crate::cert::commands::issue;
 use crate::cert::context;
-use crate::cert::report::CommandError;
+use crate::error::CommandError;
 use etcd_base::types::duration::parse_ttl;
 use etcd_config::yaml::{self, Content, Node};
 use etcd_pki::certs::{CertError, INSECURE, Leaf, Pki, Purpose, Step, check_name};

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use super::{Args, CommandError, Config, Context, Report, config, context};
-use crate::cert::command::PKI_DIR;
+use crate::flags::PKI_DIR;
 use crate::machine::new_cluster;
 use etcd_config::{ClusterState, Tls};
 use etcd_installation::{Advice, CertTask, Lasting, lasting_files};

@@ -3,9 +3,10 @@
 use std::path::Path;
 
 use super::{Configured, OWNER, SET, wanted};
-use crate::cert::command::{Args, FORCE, NOW, SAN};
+use crate::args::Args;
 use crate::cert::context;
-use crate::cert::report::CommandError;
+use crate::error::CommandError;
+use crate::flags::{FORCE, NOW, SAN};
 use etcd_command::guard::{Harm, Plan};
 use etcd_config::{Config, MemberFile};
 use etcd_installation::{CertTask, RotationStep};

@@ -2,11 +2,13 @@
 
 use serde_json::{Value, json};
 
-use crate::cert::command::{Args, NOW};
+use crate::args::Args;
 use crate::cert::context::{self, root_key_advice};
-use crate::cert::report::{CommandError, Report};
+use crate::error::CommandError;
+use crate::flags::NOW;
 use crate::machine::Machine;
 use crate::machine::settings::{initial_cluster, secure};
+use crate::report::Report;
 use etcd_base::types::shell::shell_word;
 use etcd_base::types::url::Url;
 use etcd_cluster::startup::awaited_recovery_file;

@@ -1,7 +1,7 @@
 //! Warns of the server's flags that `etcd init` accepts and does not pass on to the server.
 
 use super::Configured;
-use crate::cert::command::Args;
+use crate::args::Args;
 use crate::machine::settings::{DATA_DIR, INITIAL_STATE, Settings};
 use etcd_base::types::shell::shell_path;
 use etcd_config::Config;

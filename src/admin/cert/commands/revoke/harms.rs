@@ -1,8 +1,8 @@
 //! What a revocation would do to the quorum, and to the caller's access.
 
-use crate::cert::command::Args;
+use crate::args::Args;
 use crate::cert::context;
-use crate::cert::report::CommandError;
+use crate::error::CommandError;
 use crate::machine::Machine;
 use crate::machine::local_member::ENDPOINTS;
 use crate::machine::voters::Voters;

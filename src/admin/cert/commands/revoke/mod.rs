@@ -6,11 +6,13 @@ use std::path::Path;
 
 use serde_json::json;
 
-use crate::cert::command::{Args, command, perform};
+use crate::args::Args;
 use crate::cert::commands::setup;
 use crate::cert::context::{self, Context, timestamp};
-use crate::cert::report::{CommandError, Report};
+use crate::error::CommandError;
+use crate::handler::{command, perform};
 use crate::machine::local_member::{self, CONFIG_FILE, ENDPOINTS};
+use crate::report::Report;
 use etcd_base::types::certificate::{clients_of, holder_serial};
 use etcd_base::types::hex::hex;
 use etcd_command::Command;

@@ -7,9 +7,12 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::cert::command::{Args, ENDPOINTS, command, perform};
+use crate::args::Args;
 use crate::cert::context::{self, Context, root_key_advice, timestamp};
-use crate::cert::report::{CommandError, Report};
+use crate::error::CommandError;
+use crate::flags::ENDPOINTS;
+use crate::handler::{command, perform};
+use crate::report::Report;
 use etcd_base::args::flags;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::hash::sha256;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::describe;
-use crate::cert::report::CommandError;
+use crate::error::CommandError;
 use etcd_base::types::hex::hex;
 use etcd_installation::CertTask;
 use etcd_pki::certs::{CertificateInfo, Pki, Purpose, Trusted, read};

@@ -1,7 +1,8 @@
 //! Shows the certificates that new CAs renew, and holds `start` to the list that was reviewed.
 
 use super::describe;
-use crate::cert::report::{CommandError, Report};
+use crate::error::CommandError;
+use crate::report::Report;
 use etcd_base::types::hash::sha256;
 use etcd_base::types::hex::hex;
 use etcd_pki::certs::{CertificateInfo, Phase, Pki};

@@ -1,122 +1,15 @@
-//! What the subcommands of `etcd cert` share: flags, their values, and the frame of a handler.
+//! The values of a command's flags, as the types that the commands need.
 
 use std::time::Duration;
 
-use super::context::Context;
-use super::report::{CommandError, Report};
-use crate::daemon::ETCD;
-use etcd_base::args::{Dialect, Flag, Parsed, Spec, Values};
-use etcd_base::types::clock::unix_time;
+use crate::error::CommandError;
+use crate::flags::KEY_TYPE;
+use crate::report::Report;
+use etcd_base::args::{Flag, Parsed, Spec, Values};
 use etcd_base::types::duration::parse_ttl;
 use etcd_base::types::go_formats;
-use etcd_command::failure::Failure;
-use etcd_command::go_flags::{OUTPUT, Output, WRITE_OUT};
 use etcd_command::guard::{Consent, Decision, Plan};
-use etcd_command::output::show_exit;
-use etcd_command::{Command, Environment, variables};
 use etcd_pki::certs::KeyType;
-
-pub(crate) const PKI_DIR: Flag<String> = Flag::new(
-    "pki-dir",
-    "Directory of certificates and keys; ETCD_PKI_DIR or /etc/etcd/pki if not given.",
-)
-.placeholder("DIR");
-pub(crate) const COMMON: &[Spec] = &[PKI_DIR.spec, WRITE_OUT.spec, OUTPUT.spec];
-
-pub(crate) const FORCE: Flag<bool> = Flag::new("force", "Replace existing files.");
-pub(crate) const SAN: Flag<Vec<String>> =
-    Flag::new("san", "Additional host names and IP addresses to include in the certificate.")
-        .placeholder("NAME,…");
-pub(crate) const TTL: Flag<String> =
-    Flag::new("ttl", "Validity, such as 12h, 1d12h, 2w or 10y.").placeholder("90d");
-pub(crate) const KEY_TYPE: Flag<String> = Flag::new(
-    "key-type",
-    "Algorithm of new private keys. Defaults to the existing key's type, or to ecdsa if\n    \
-     there is no key. curl on CentOS 7 needs rsa.",
-)
-.placeholder("ecdsa|rsa");
-pub(crate) const CACERT: Flag<String> =
-    Flag::new("cacert", "Trusted CA bundle; ca.crt in --pki-dir if not given.").placeholder("FILE");
-pub(crate) const TIMEOUT: Flag<String> =
-    Flag::new("timeout", "Timeout for the TCP connection. The TLS handshake has the same timeout.")
-        .placeholder("5s");
-pub(crate) const ADDRESS: Flag<String> =
-    Flag::new("address", "The address or host name at which other machines reach this machine.")
-        .placeholder("HOST");
-pub(crate) const NOW: Flag<bool> =
-    Flag::new("now", "Enable and start etcd.service, and wait until the member is a voter.");
-pub(crate) const ENDPOINTS: Flag<Vec<String>> =
-    Flag::new("endpoints", "Client URLs of the cluster.")
-        .default("https://127.0.0.1:2379")
-        .placeholder("URL,…");
-
-/// A subcommand without flags of its own or a handler, as the base for struct update syntax.
-pub(crate) const fn command(
-    path: &'static str,
-    usage: &'static str,
-    about: &'static str,
-) -> Command {
-    Command { inherited: COMMON, dialect: Dialect::Go, ..Command::new(&ETCD, path, usage, about) }
-}
-
-/// Runs a subcommand, and prints its report or error in the format of `--output`.
-pub(crate) fn perform(
-    run: fn(&Args, &Context) -> Result<Report, CommandError>,
-    parsed: &mut Parsed,
-    env: &Environment,
-) -> Result<(), Failure> {
-    perform_as("etcd cert", run, parsed, env)
-}
-
-/// Like [`perform`], with another prefix for errors.
-pub(crate) fn perform_as(
-    program: &str,
-    run: fn(&Args, &Context) -> Result<Report, CommandError>,
-    parsed: &mut Parsed,
-    env: &Environment,
-) -> Result<(), Failure> {
-    if let Some(dir) = env.get("ETCD_PKI_DIR") {
-        parsed.values.set_default(&PKI_DIR, dir.clone());
-    }
-    let args = Args::from(std::mem::take(parsed));
-    let output = match Output::of(args.get(&OUTPUT)) {
-        Ok(output) => output,
-        Err(message) => {
-            return show_exit(&CommandError::Usage(message).finish(program, Output::Text));
-        }
-    };
-    let context = Context { now: unix_time(), env: env.clone().into_iter().collect() };
-    show_exit(&match run(&args, &context) {
-        Ok(report) => report.finish(output),
-        // Only commands that work on certificates have a `--pki-dir`.
-        Err(error @ CommandError::Repairable(..)) => match super::context::layout(&args) {
-            Ok(layout) => error.with_advice(layout.dir()).finish(program, output),
-            Err(_) => error.finish(program, output),
-        },
-        Err(error) => error.finish(program, output),
-    })
-}
-
-/// Warns of the variables that are named like a flag of the command, and not read. It cannot refuse
-/// them: `ETCD_*` variables belong to the server, whose units run these commands.
-pub(crate) fn warn_of_variables(command: &Command, values: &Values, env: &Environment) {
-    // `--data-dir` defaults to the server's setting.
-    let is_read = |flag: &Spec| {
-        [PKI_DIR.name, "data-dir"].contains(&flag.name)
-            || (command.takes_server_flags
-                && etcd_config::server_flags().any(|it| it.name == flag.name))
-    };
-    for flag in command.flags.iter().chain(command.inherited).filter(|flag| !is_read(flag)) {
-        let name = variables::name("etcd", flag.name);
-        let long = flag.name;
-        if !values.is_given(flag) && env.get(&name).is_some_and(|text| !text.is_empty()) {
-            eprintln!(
-                "warning: {name} has no effect on `etcd {}`; use --{long} instead",
-                command.path
-            );
-        }
-    }
-}
 
 /// The parsed command line of a subcommand. An empty value counts as not given.
 #[derive(Debug)]
@@ -224,6 +117,8 @@ mod tests {
     use std::ffi::OsString;
 
     use super::*;
+    use crate::daemon::ETCD;
+    use crate::flags::{FORCE, SAN, TTL};
     use etcd_base::args::HELP;
     use etcd_command::go_flags;
 
