@@ -22,8 +22,6 @@ pub enum EtcdError {
     InvalidToken,
     UserEmpty,
     UserNotFound,
-    RoleExists,
-    RootLacksRole,
     PermissionDenied,
     OldAuthRevision,
 
@@ -66,8 +64,6 @@ impl EtcdError {
             Self::InvalidToken => AtEnd("invalid auth token"),
             Self::UserEmpty => AtEnd("user name is empty"),
             Self::UserNotFound => AtEnd("user name not found"),
-            Self::RoleExists => AtEnd("role name already exists"),
-            Self::RootLacksRole => AtEnd("root user does not have root role"),
             Self::PermissionDenied => AtEnd("permission denied"),
             Self::OldAuthRevision => AtEnd("revision of auth store is old"),
             Self::NoLeader => Anywhere("no leader"),
@@ -92,15 +88,6 @@ impl EtcdError {
             Words::Either(one, other) => message.contains(one) || message.contains(other),
         }
     }
-
-    /// Whether `message` is nothing but `etcdserver: ` and the words of this error, which is how
-    /// etcd's own client recognises it.
-    pub fn is_exactly(self, message: &str) -> bool {
-        message.strip_prefix("etcdserver: ").is_some_and(|text| match self.words() {
-            Words::AtEnd(words) | Words::Anywhere(words) => text == words,
-            Words::Either(one, other) => text == one || text == other,
-        })
-    }
 }
 
 #[cfg(test)]
@@ -108,7 +95,7 @@ mod tests {
     use super::EtcdError::{Cancelled, NoLeader, PermissionDenied, TimedOut};
 
     #[test]
-    fn a_quoted_error_is_recognised_but_is_not_exact() {
+    fn an_error_is_recognised_also_where_it_is_quoted() {
         for (error, text) in [
             (NoLeader, "etcdserver: no leader"),
             (PermissionDenied, "etcdserver: permission denied"),
@@ -116,8 +103,7 @@ mod tests {
             (Cancelled, "etcdserver: request cancelled"),
         ] {
             let quoted = format!("rpc error: code = Unknown desc = {text}");
-            assert!(error.is_in(text) && error.is_exactly(text), "{text}");
-            assert!(error.is_in(&quoted) && !error.is_exactly(&quoted), "{text}");
+            assert!(error.is_in(text) && error.is_in(&quoted), "{text}");
             assert!(!TimedOut.is_in(text), "{text}");
         }
     }

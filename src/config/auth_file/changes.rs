@@ -84,7 +84,8 @@ mod tests {
              {key: b, access: read}, {key: c, access: read}]\n",
         );
         let roles = file.unwrap().roles;
-        let (held, wanted) = (&roles["held"], &roles["wanted"]);
+        let held = &roles["held"];
+        let wanted = &roles["wanted"];
         let changes = PermissionChanges::between(held, wanted);
         assert_eq!(changes.grants, [&wanted[0], &wanted[2]]);
         assert_eq!(changes.revocations, [keys(&held[2]), keys(&held[0])]);

@@ -15,7 +15,6 @@ use crate::commands::command;
 use crate::print::auth as print;
 use crate::session::{Environment, Session, block_on};
 use etcd_base::args::Parsed;
-use etcd_base::types::etcd_error::EtcdError;
 use etcd_command::Command;
 use etcd_command::failure::{ExitKind, Failure, describe};
 use etcd_command::output::show;
@@ -59,6 +58,10 @@ pub(super) static ENABLE: Command = Command {
 /// The name of both the administrator's user and its role.
 const ROOT: &str = "root";
 
+const NO_ROOT_ROLE: &str = "etcdserver: root user does not have root role";
+
+const ROLE_EXISTS: &str = "etcdserver: role name already exists";
+
 async fn enable(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
     let session = open_without_arguments("enable", parsed, environment).await?;
     enable_with_root(&session).await?;
@@ -73,14 +76,12 @@ async fn enable_with_root(session: &Session) -> Result<(), Failure> {
     let refused = |status: Status| Failure::new(ExitKind::Error, describe(&status));
     match try_it().await {
         Ok(_) => return Ok(()),
-        Err(status) if EtcdError::RootLacksRole.is_exactly(status.message()) => {}
+        Err(status) if status.message() == NO_ROOT_ROLE => {}
         Err(status) => return Err(refused(status)),
     }
     let role = AuthRoleAddRequest { name: ROOT.to_owned() };
     match session.call(client, client.auth().role_add(role)).await {
-        Err(status) if !EtcdError::RoleExists.is_exactly(status.message()) => {
-            return Err(refused(status));
-        }
+        Err(status) if status.message() != ROLE_EXISTS => return Err(refused(status)),
         _ => {}
     }
     let grant = AuthUserGrantRoleRequest { user: ROOT.to_owned(), role: ROOT.to_owned() };

@@ -11,7 +11,6 @@ use crate::commands::endpoint::target_endpoints;
 use crate::print::{Health, render_health};
 use crate::session::{Environment, Session, block_on};
 use etcd_base::args::Parsed;
-use etcd_base::types::etcd_error::EtcdError;
 use etcd_base::types::go_formats;
 use etcd_command::Command;
 use etcd_command::failure::{ExitKind, Failure, describe};
@@ -129,6 +128,5 @@ async fn check_serving(session: &Session, client: &Client) -> Result<(), String>
 }
 
 fn is_denied(status: &Status) -> bool {
-    status.code() == Code::PermissionDenied
-        && EtcdError::PermissionDenied.is_exactly(status.message())
+    status.code() == Code::PermissionDenied && status.message() == "etcdserver: permission denied"
 }

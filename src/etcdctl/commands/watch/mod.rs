@@ -19,7 +19,6 @@ use crate::print::{KvResponse, Output, render};
 use crate::session::resume::{is_retryable, resume_elsewhere};
 use crate::session::{Environment, Session, block_on};
 use etcd_base::args::Parsed;
-use etcd_base::types::etcd_error::EtcdError;
 use etcd_base::types::go_formats;
 use etcd_command::Command;
 use etcd_command::failure::{ExitKind, Failure, describe};
@@ -42,6 +41,8 @@ pub(crate) static COMMAND: Command = Command {
 
 /// Capacity of the queues of progress requests. Further ones are redundant and dropped.
 const PENDING_PROGRESS: usize = 16;
+
+const NO_LEADER: &str = "etcdserver: no leader";
 
 /// How many "no leader" errors end a watch. Each retry pauses and goes to another endpoint, which
 /// gives a cluster with a quorum time to elect a leader.
@@ -165,7 +166,7 @@ impl Watcher {
                 Err(status) => Err(status),
             };
             let Err(status) = ended else { return Ok(()) };
-            self.no_leader_errors += u32::from(EtcdError::NoLeader.is_exactly(status.message()));
+            self.no_leader_errors += u32::from(status.message() == NO_LEADER);
             if !is_retryable(&status) || self.no_leader_errors == MAX_NO_LEADER_ERRORS {
                 eprintln!("watch was canceled ({})", describe(&status));
                 return Ok(());
