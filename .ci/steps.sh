@@ -27,6 +27,20 @@ check_as() { # WHAT COMMAND...
 # For a check that needs what this machine cannot reach. The verdict counts these lines.
 not_checked() { say "NOT CHECKED: $*"; }
 
+call_step() ( # STEP
+  set -e
+  has_failed=""
+  "step_$1"
+  [[ -z $has_failed ]]
+)
+
+# Writes the user and the system time of COMMAND, and of the processes that it has waited for, to FILE.
+with_cpu_time() { # FILE COMMAND...
+  local TIMEFORMAT='%0U %0S'
+  { time "${@:2}" 2>&7 7>&-; } 7>&2 2>"$1"
+}
+cpu_seconds() { awk '{ sum += $1 + $2 } END { print sum + 0 }' "$@"; } # FILE...
+
 run_step() { # STEP
   local log=$run/step-$1.log
   local began=$SECONDS
@@ -38,12 +52,7 @@ run_step() { # STEP
   printf '\n==== %s ====\n' "$1"
   # Not `if` or `||`: in a condition, `set -e` would not apply to the step either.
   set +e
-  (
-    set -e
-    has_failed=""
-    "step_$1"
-    [[ -z $has_failed ]]
-  ) 2>&1 8>&- | tee "$log" 8>&-
+  with_cpu_time "$run/cpu-$1" call_step "$1" 2>&1 8>&- | tee "$log" 8>&-
   code=$?
   set -e
   if [[ ${CI:-} == true ]] && grep -aq '^SKIPPED: ' "$log"; then
@@ -56,7 +65,8 @@ run_step() { # STEP
   fi
   [[ $code == 0 ]] || outcome=FAILED
   printf '==== %s: %s in %d s ====\n' "$1" "$outcome" "$((SECONDS - began))"
-  printf '%14s %s %5d s%s\n' "$1" "$outcome" "$((SECONDS - began))" "$(count_tests "$log")" >>"$run/summary"
+  printf '%14s %s %5d s, CPU %5d s%s\n' "$1" "$outcome" "$((SECONDS - began))" "$(cpu_seconds "$run/cpu-$1")" \
+    "$(count_tests "$log")" >>"$run/summary"
   current=""
 }
 
@@ -132,7 +142,7 @@ summarise() {
   done
   [[ -z $gaps ]] || verdict=passed
   [[ -z $failed ]] || verdict="FAILED: $failed"
-  printf '\n==== %s%s (%d s) ====\n' "$verdict" "$gaps" "$SECONDS"
+  printf '\n==== %s%s (%d s, CPU %d s) ====\n' "$verdict" "$gaps" "$SECONDS" "$(cpu_seconds "$run"/cpu-*)"
   cat "$run/summary"
   grep -ahE '^(SKIPPED|NOT CHECKED): ' "$run"/step-*.log || true
   for step in $failed; do
