@@ -251,6 +251,8 @@ get_postgres() {
   apt_install "${libraries[@]}" && "$postgres/postgres" --version
 }
 
+profiles() { awk -v wanted="$1" '/^\[/ { is_profile = /^\[profile\./ } is_profile == wanted' "$2"; } # 1|0 MANIFEST
+
 # Builds the daemon of COMMIT, and the TOOLs, with its own crates unoptimised. Cargo tells two checkouts of a crate apart only by
 # their versions; if those differ, it shares this checkout's compiled dependencies.
 build_commit() { # FOLDER COMMIT TOOL...
@@ -258,6 +260,8 @@ build_commit() { # FOLDER COMMIT TOOL...
   local build_dir=${CARGO_BUILD_BUILD_DIR:-$target}
   rm -rf "$sources" && mkdir -p "$sources" && git archive "$2" | tar -xm -C "$sources" || return 1
   if grep -qxF "$(grep -m 1 '^version = ' Cargo.toml)" "$sources/Cargo.toml"; then build_dir=$sources/target; fi
+  # With other profiles than ours, Cargo would compile the dependencies again.
+  { profiles 0 "$sources/Cargo.toml" && profiles 1 Cargo.toml; } >"$sources/manifest" && mv "$sources/manifest" "$sources/Cargo.toml" || return 1
   local unoptimised
   mapfile -t unoptimised < <(sed -n 's/^\(etcd[a-z-]*\) = { path = .*/--config=profile.dev.package.\1.opt-level=0/p' "$sources/Cargo.toml")
   env --chdir="$sources" ETCD_GIT_SHA="${2:0:12}" CARGO_INCREMENTAL=0 CARGO_TARGET_DIR="$sources/target" \
@@ -266,10 +270,28 @@ build_commit() { # FOLDER COMMIT TOOL...
     install -D --strip --target-directory="$1" "${names[@]/#/$sources/target/debug/}" && rm -rf "$sources"
 }
 
+# The programs that one run has tested are the previous release of the next version, which then need not compile them.
+last_build=$cache/last-build
+program_sources=(src Cargo.toml Cargo.lock)
+source_hashes() { git rev-parse "${program_sources[@]/#/$1:}"; } # COMMIT
+keep_programs() {
+  [[ -z $(git status --porcelain -- "${program_sources[@]}") ]] || return 0
+  rm -rf "$last_build"
+  install -D --strip --target-directory="$last_build" "$target"/debug/etcd{,ctl,utl}
+  source_hashes HEAD >"$last_build/sources"
+}
+copy_or_build_commit() { # FOLDER COMMIT TOOL...
+  if [[ $(cat "$last_build/sources" 2>/dev/null) == "$(source_hashes "$2")" ]]; then
+    install -D --target-directory="$1" "$last_build"/etcd{,ctl,utl}
+  else
+    build_commit "$@"
+  fi
+}
+
 get_release() { # FOLDER COMMIT TOOL...
   [[ -z ${ETCD_EARLIER_DIR:-} ]] || return 0
   local commit
-  commit=$(git rev-parse --verify "${EARLIER_COMMIT:-$2}") && cached "$1" build_commit "$commit" "${@:3}"
+  commit=$(git rev-parse --verify "${EARLIER_COMMIT:-$2}") && cached "$1" copy_or_build_commit "$commit" "${@:3}"
 }
 get_previous_release() { get_release "$cache/release-previous" "$(previous_commit)" etcdctl; }
 get_oldest_release() { get_release "$cache/release-oldest" "$oldest_commit"; }
