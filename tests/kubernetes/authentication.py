@@ -3,9 +3,9 @@
 import shutil
 
 from chart import is_refused, replace_volume
+from client import Client, Refused
 from cluster import SOURCE, check, eventually, is_ready, run
 from deploying import bind_claim
-from writer import Client, Refused
 
 AUTH = {
     "enabled": True,
@@ -35,7 +35,7 @@ def check_first_response(cluster):
         address = cluster.get("pod/etcd-0")["status"].get("podIP")
         check(address, "the pod has no address")
         try:
-            return str(Client(address, None, "", timeout=60).put("a"))
+            return str(Client(address, timeout=60).put("a"))
         except Refused as refusal:
             return str(refusal)
 
@@ -59,7 +59,7 @@ def never_open(cluster):
     cluster.settle()
 
     def put(key):
-        return Client(cluster.address, None, "", login=("shop", "s")).put(key)
+        return Client(cluster.address, login=("shop", "s")).put(key)
 
     put("app/a")
     before = cluster.containers()

@@ -4,8 +4,8 @@ import json
 import re
 
 from chart import install_chart, is_refused, replace_volume
+from client import Client, Refused
 from cluster import SOURCE, Failed, check, eventually, run
-from writer import Client, Refused
 
 NEIGHBOUR = SOURCE / "tests/kubernetes/neighbour"
 
@@ -66,7 +66,7 @@ def move(cluster, replicas=3):
     cluster.settle(replicas)
     check({one["ID"] for one in cluster.members()} == {one["ID"] for one in before}, "a member was replaced")
     client = eventually(
-        "the pod has its name", lambda: Client(f"etcd-0.etcd-headless.{cluster.namespace}.svc.cluster.local", None, "")
+        "the pod has its name", lambda: Client(f"etcd-0.etcd-headless.{cluster.namespace}.svc.cluster.local")
     )
     check(is_refused(lambda: client.put("a")), "a client without a password writes")
     client.headers = token
@@ -86,7 +86,7 @@ def move_one(cluster):
 def move_survivor(cluster):
     """Two of their three volumes are lost."""
     install_theirs(cluster, 3)
-    with cluster.writer.held():
+    with cluster.writer.paused:
         cluster.check_data("etcd-2")
         uninstall_theirs(cluster)
     cluster.kubectl("delete", "pvc", "data-etcd-0", "data-etcd-1")

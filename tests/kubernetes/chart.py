@@ -6,8 +6,9 @@ import socket
 import ssl
 import time
 
+from client import Client, Refused
 from cluster import check, eventually, is_ready, run
-from writer import Client, Refused
+from writer import ALL_KEYS
 
 PODS = ["etcd-0", "etcd-1", "etcd-2"]
 
@@ -127,7 +128,7 @@ def reinstall(cluster):
 def lose_majority(cluster, is_backed_up=lambda key: True):
     """Loses two volumes once etcd-2 and a backup have every acknowledged write, and checks that nothing is founded."""
     history = cluster.record()["history"]
-    with cluster.writer.held():
+    with cluster.writer.paused:
         cluster.check_data("etcd-2")
         eventually("the backup has the last write", lambda: is_backed_up(cluster.writer.acknowledged[-1]))
         cluster.lose_volumes(*PODS[:2], abruptly=True)
@@ -154,14 +155,15 @@ def recover(cluster):
 
 def start_empty(cluster):
     install_chart(cluster)
-    with cluster.writer.held():
+    with cluster.writer.paused:
         cluster.lose_volumes(*PODS, abruptly=True)
         cluster.writer.acknowledged.clear()
         for pod in PODS:
             cluster.await_log(pod, "restore")
         cluster.kubectl("patch", "configmap", "etcd-cluster", "--type=merge", '--patch={"data": {"history": null}}')
         cluster.await_pods()
-        check(not eventually("etcd-0 serves", lambda: cluster.client().written_keys()), "the cluster is not empty")
+        found = eventually("etcd-0 serves", lambda: cluster.client().call("kv/range", **ALL_KEYS))
+        check(not found.get("kvs"), "the cluster is not empty")
     cluster.settle()
     cluster.check_output("operate/kubernetes.md#start-again-without-data")
 

@@ -3,14 +3,14 @@
 import base64
 import json
 import pathlib
-import ssl
 import subprocess
 import tempfile
 import time
 
+from client import ERRORS, Client, tls_context
 from documented import mismatch
 from waiting import poll
-from writer import ERRORS, Client, Writer
+from writer import Writer
 
 SOURCE = pathlib.Path(__file__).resolve().parents[2]
 CHART = SOURCE / "packaging/helm/etcd"
@@ -40,13 +40,6 @@ def eventually(what, probe, seconds=180):
 
 def new_folder():
     return pathlib.Path(tempfile.mkdtemp())
-
-
-def tls_context(ca, certificate, key):
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.load_verify_locations(ca)
-    context.load_cert_chain(certificate, key)
-    return context
 
 
 def is_ready(pod):
@@ -150,7 +143,8 @@ class Cluster:
         return tls_context(self.folder / "ca.crt", self.folder / "tls.crt", self.folder / "tls.key")
 
     def connect(self, address, timeout=10, context=None):
-        return Client(address, context or self.context, f"etcd-client.{self.namespace}.svc", timeout, self.login)
+        name = f"etcd-client.{self.namespace}.svc"
+        return Client(address, context or self.context, name, timeout=timeout, login=self.login)
 
     def client(self, pod="etcd-0", context=None):
         return self.connect(self.get(f"pod/{pod}")["status"]["podIP"], context=context)
@@ -178,17 +172,22 @@ class Cluster:
             self.context, self.address = context, host
         else:
             self.use_service(context)
-        self.writer = Writer(lambda timeout: self.connect(self.address, timeout))
-        self.await_writes()
+        self.write_through(lambda timeout: self.connect(self.address, timeout))
         self.writer.take_pause()
+
+    def write_through(self, connect):
+        """Puts up to 20 new keys a second. After an error or a timeout, it connects again with `connect(timeout)`."""
+        self.writer = Writer()
+        # The timeout grows, so that a slow machine makes progress too.
+        self.writer.start(lambda failures: connect(0.3 if failures < 10 else 1), 0.05, keeps_connection=True)
+        self.await_writes()
 
     def await_writes(self):
         count = len(self.writer.acknowledged) + 10
         eventually("writes succeed", lambda: check(len(self.writer.acknowledged) > count, self.writer.last_error))
 
     def check_data(self, pod, serializable=False):
-        expected = set(self.writer.acknowledged)
-        missing = expected - eventually(f"{pod} serves", lambda: self.client(pod).written_keys(serializable))
+        missing = eventually(f"{pod} serves", lambda: self.writer.lost(self.client(pod), serializable=serializable))
         check(not missing, f"{pod} lacks {len(missing)} acknowledged writes, from {min(missing, default='')}")
 
     def settle(self, replicas=3):

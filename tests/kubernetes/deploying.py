@@ -7,8 +7,8 @@ import ssl
 import subprocess
 
 from chart import PODS, install_chart, is_refused
+from client import Client, encode
 from cluster import CHART, SOURCE, check, eventually, is_ready, new_folder, run
-from writer import Client, encode
 
 STATE = ["configmap/etcd-cluster", "secret/etcd-pki", "secret/etcd-client"]
 CLAIM = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
@@ -111,7 +111,7 @@ def applied(cluster):
 def snapshot(cluster):
     """A new installation begins with a file."""
     install_chart(cluster)
-    with cluster.writer.held():
+    with cluster.writer.paused:
         cluster.etcdctl("snapshot", "save", "/var/lib/etcd/saved.db")
         shutil.copy(cluster.volume("etcd-0") / "saved.db", bind_claim(cluster, "backups"))
         cluster.uninstall()
@@ -137,7 +137,7 @@ def full(cluster):
         check("patch pvc data-etcd-0" in cluster.doctor(), "doctor does not say how to enlarge a volume")
     client = cluster.connect(cluster.address)
     check(is_refused(lambda: client.put("a")), "a full member writes")
-    check(client.written_keys() >= set(cluster.writer.acknowledged), "writes are lost")
+    check(not cluster.writer.lost(client), "writes are lost")
     check(client.call("kv/deleterange", key=encode("doomed"))["deleted"] == "1", "nothing was deleted")
     before = cluster.containers()
     for volume in volumes:

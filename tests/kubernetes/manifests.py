@@ -6,8 +6,8 @@ import re
 import shutil
 
 from chart import check_exec, replace_volume
-from cluster import SOURCE, check, eventually, is_ready, run, tls_context
-from writer import Client, Writer
+from client import Client, tls_context
+from cluster import SOURCE, check, eventually, is_ready, run
 
 CURRENT, RELEASED = SOURCE / "packaging/kubernetes", SOURCE / "tests/released/kubernetes"
 
@@ -80,7 +80,7 @@ def static_pod(cluster):
     in_system = ["kubectl", "--namespace=kube-system"]
 
     def connect(timeout=10):
-        return Client("127.0.0.1", context, "localhost", timeout)
+        return Client("127.0.0.1", context, "localhost", timeout=timeout)
 
     def use(image):
         def runs():
@@ -95,13 +95,12 @@ def static_pod(cluster):
     run("kubeadm", "init", "phase", "etcd", "local", "--config=/etc/kubeadm.yaml")
     try:
         use("localhost/go-etcd:1")
-        cluster.writer = Writer(connect)
-        cluster.await_writes()
+        cluster.write_through(connect)
         check((data / "member/snap/db").owner() == "root", "the Go etcd's data is not root's")
         before = connect().call("cluster/member/list")
         use(ours)
         cluster.await_writes()
-        check(set(cluster.writer.acknowledged) <= connect().written_keys(), "acknowledged writes are lost")
+        check(not cluster.writer.lost(connect()), "acknowledged writes are lost")
         after = connect().call("cluster/member/list")
         for field in "cluster_id", "member_id":
             check(before["header"][field] == after["header"][field], f"the {field} has changed")
