@@ -9,6 +9,7 @@ from certificates import HOSTS, Certificates
 from gateway import Gateway
 from processes import Failure, Service
 from scenario import Settings
+from writer import Writer
 
 
 @dataclass(frozen=True)
@@ -58,7 +59,6 @@ class Member:
         return f"{self.peer_scheme}://{self.host}:{self.peer_port}"
 
     async def stop(self, how: signal.Signals = signal.SIGTERM) -> None:
-        self.gateway.close()
         self.is_forced = False
         if self.proxy:
             self.proxy.close()
@@ -74,8 +74,7 @@ class Cluster:
         self.tls = side.certificates.client if settings.tls else None
         self.machines: dict[str, Member] = {}
         self.members = [self.machine(f"m{number + 1}") for number in range(settings.members)]
-        self.writes = 0
-        self.acknowledged: set[str] = set()
+        self.writer = Writer()
         self.snapshot_keys: frozenset[str] = frozenset()
         self.refusals: list[str] = []
         self.deadline = (30 if side.is_reference else 60) + 6 * settings.election_seconds
@@ -148,7 +147,6 @@ class Cluster:
             return
         if member.proxy:
             member.proxy.close()
-        member.gateway.close()
         member.gateway = Gateway(member.host, member.client_port, self.tls)
         settings = self.configuration(member) | (overrides or {})
         await member.service.start([str(self.side.programs / "etcd"), *as_flags(settings)])

@@ -7,8 +7,9 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import TypeVar
 
+from client import Json
 from cluster import Cluster, Member, as_flags
-from gateway import Json, Unavailable
+from gateway import Unavailable
 from processes import Failure, demand, execute
 
 # With these errors etcd tells a script to try again.

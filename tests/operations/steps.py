@@ -7,15 +7,16 @@ import signal
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
-import writes
 from certificates import HOSTS
 from check import await_service
+from client import encode
 from cluster import Cluster, Facts, Member, as_flags
 from commands import backup_of, copy, delete, endpoint_beside, etcdctl, eventually, find_leader, id_of
-from gateway import Unavailable, encode
+from gateway import Unavailable
 from processes import Failure, demand
 from refusals import WAITS
 from scenario import Step
+from writer import ALL_KEYS, intact_keys
 
 Action = Callable[..., Awaitable[None]]
 
@@ -245,7 +246,7 @@ async def wipe(_cluster: Cluster, member: Member) -> None:
 @verb()
 async def go_on_from(cluster: Cluster, member: Member) -> None:
     """Gives the cluster up on purpose, with all writes that this member's directory is not known to hold."""
-    cluster.acknowledged = set(member.keys)
+    cluster.writer.acknowledged = list(member.keys)
     for other in cluster.members:
         other.facts.has_served = False
         other.facts.is_older = False
@@ -322,8 +323,8 @@ async def drill(cluster: Cluster, member: Member, advertised: str) -> None:
     double.has_peer_files = member.has_peer_files
     peer_url = double.peer_url if advertised else member.peer_url
     await cluster.start(double, {"name": member.name, "initial-advertise-peer-urls": peer_url})
-    found = await eventually(cluster, "the copy", lambda: double.gateway.call("kv/range", **writes.ALL_KEYS))
-    if not member.backup_keys <= writes.keys_of(found):
+    found = await eventually(cluster, "the copy", lambda: double.gateway.call("kv/range", **ALL_KEYS))
+    if not member.backup_keys <= intact_keys(found):
         raise Failure("acknowledged writes are lost: the copy lacks some")
-    await eventually(cluster, "the copy", lambda: double.gateway.call("kv/deleterange", **writes.ALL_KEYS))
+    await eventually(cluster, "the copy", lambda: double.gateway.call("kv/deleterange", **ALL_KEYS))
     await double.stop()

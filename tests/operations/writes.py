@@ -1,24 +1,21 @@
-"""The writer, and the comparison of what members hold with what was acknowledged."""
+"""The writes of a scenario, and the comparison of what members hold with what was acknowledged."""
 
 import asyncio
 import contextlib
 import itertools
 
+from client import Json, encode
 from cluster import Cluster, Member
-from gateway import Json, Unavailable, encode
+from gateway import Unavailable
 from processes import Failure
+from writer import ALL_KEYS, intact_keys
 
 PAUSE = 0.8
-ALL_KEYS = {"key": encode("write/"), "range_end": encode("write0")}
 
 
 async def put(cluster: Cluster, member: Member) -> None:
-    cluster.writes += 1
-    key = encode(f"write/{cluster.writes}")
-    # A step that gives writes up replaces the set, and so also gives up those that are under way.
-    acknowledged = cluster.acknowledged
-    await member.gateway.call("kv/put", key=key, value=key)
-    acknowledged.add(key)
+    with cluster.writer.new_key() as key:
+        await member.gateway.call("kv/put", key=encode(key), value=encode(key))
 
 
 async def keep_writing(cluster: Cluster) -> None:
@@ -36,17 +33,13 @@ async def keep_writing(cluster: Cluster) -> None:
             await asyncio.sleep(PAUSE)
 
 
-def keys_of(response: Json) -> frozenset[str]:
-    return frozenset(record["key"] for record in response.get("kvs", []) if record.get("value") == record["key"])
-
-
 async def compare(cluster: Cluster, members: list[Member]) -> None:
     """Demands that these members have every acknowledged write, and equal records up to a common revision."""
-    wanted = frozenset(cluster.acknowledged)
+    wanted = frozenset(cluster.writer.acknowledged)
     responses = {}
     for member in members:
         responses[member] = await member.gateway.call("kv/range", serializable=member.is_learner, **ALL_KEYS)
-        if missing := wanted - keys_of(responses[member]):
+        if missing := wanted - intact_keys(responses[member]):
             if member.is_learner:
                 raise Unavailable(f"the learner {member.name} lags")
             raise Failure(f"acknowledged writes are lost: {member.name} lacks {len(missing)} of {len(wanted)}")
