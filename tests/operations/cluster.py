@@ -75,6 +75,8 @@ class Cluster:
         self.machines: dict[str, Member] = {}
         self.members = [self.machine(f"m{number + 1}") for number in range(settings.members)]
         self.writer = Writer()
+        self.given_up: frozenset[str] = frozenset()
+        self.last_step_seconds = 0.0
         self.snapshot_keys: frozenset[str] = frozenset()
         self.refusals: list[str] = []
         self.deadline = (30 if side.is_reference else 60) + 6 * settings.election_seconds

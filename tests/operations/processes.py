@@ -47,6 +47,8 @@ class Service:
     def __init__(self, log: Path) -> None:
         self.log = log
         self.failures = 0
+        # The exit code of the first failure since it was started.
+        self.exit_code = 0
         self.log_offsets: list[int] = []
         self.process: asyncio.subprocess.Process | None = None
         self.supervisor: asyncio.Task[None] | None = None
@@ -58,6 +60,7 @@ class Service:
     async def start(self, command: list[str]) -> None:
         self.log_offsets = []
         self.failures = 0
+        self.exit_code = 0
         await self.spawn(command)
         self.supervisor = asyncio.create_task(self.supervise(command))
 
@@ -70,8 +73,9 @@ class Service:
             )
 
     async def supervise(self, command: list[str]) -> None:
-        while self.process and await self.process.wait() != 0:
+        while self.process and (exit_code := await self.process.wait()):
             self.failures += 1
+            self.exit_code = self.exit_code or exit_code
             await asyncio.sleep(RESTART_PAUSE)
             await self.spawn(command)
 

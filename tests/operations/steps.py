@@ -193,6 +193,28 @@ async def remove(cluster: Cluster, member: Member) -> None:
     cluster.members = [other for other in cluster.members if other is not member]
 
 
+@verb(needs_stop=True)
+async def replace(cluster: Cluster, member: Member) -> None:
+    """Empties it, runs `etcdctl member replace` with its URL, starts it, and waits until it votes under a new ID."""
+    await wipe(cluster, member)
+    endpoint = endpoint_beside(cluster, member)
+    old_id = await id_of(cluster, member, endpoint)
+    if cluster.side.is_reference:
+        await remove(cluster, member)
+        await add(cluster, member, "")
+    else:
+        await etcdctl(cluster, endpoint, "member", "replace", old_id, f"--peer-urls={member.peer_url}")
+    member.facts = Facts()
+    await cluster.start(member)
+
+    async def attempt() -> None:
+        listed = (await member.gateway.call("cluster/member/list"))["members"]
+        if any(entry.get("isLearner") or int(entry["ID"]) == int(old_id, 16) for entry in listed):
+            raise Unavailable(f"{member.name} lists {listed}")
+
+    await eventually(cluster, f"the replacement of {member.name}", attempt)
+
+
 @verb("|there")
 async def update(cluster: Cluster, member: Member, where: str) -> None:
     """Runs `etcdctl member update` with the peer URL of its settings, at another member or `there`."""
@@ -246,6 +268,7 @@ async def wipe(_cluster: Cluster, member: Member) -> None:
 @verb()
 async def go_on_from(cluster: Cluster, member: Member) -> None:
     """Gives the cluster up on purpose, with all writes that this member's directory is not known to hold."""
+    cluster.given_up = frozenset(cluster.writer.acknowledged) - member.keys
     cluster.writer.acknowledged = list(member.keys)
     for other in cluster.members:
         other.facts.has_served = False
@@ -328,3 +351,57 @@ async def drill(cluster: Cluster, member: Member, advertised: str) -> None:
         raise Failure("acknowledged writes are lost: the copy lacks some")
     await eventually(cluster, "the copy", lambda: double.gateway.call("kv/deleterange", **ALL_KEYS))
     await double.stop()
+
+
+# The following steps demand nothing of real etcd.
+
+
+@verb(".+")
+async def logs(cluster: Cluster, member: Member, text: str) -> None:
+    """Waits until ours has logged that text, in which <url:m1> and <id:m1> stand for a peer URL and an ID."""
+    if cluster.side.is_reference:
+        return
+    for kind, name in re.findall(r"<(url|id):(\w+)>", text):
+        named = cluster.machine(name)
+        value = named.peer_url if kind == "url" else await id_of(cluster, named, endpoint_beside(cluster, named))
+        text = text.replace(f"<{kind}:{name}>", value)
+
+    async def attempt() -> None:
+        if text not in member.service.output():
+            raise Unavailable(text)
+
+    await eventually(cluster, f"a line in the log of {member.name}", attempt)
+
+
+@verb()
+async def exits(cluster: Cluster, member: Member) -> None:
+    """Waits until ours exits with 1, and leaves it stopped. Real etcd may serve, so it is killed and emptied."""
+
+    async def attempt() -> None:
+        if not member.service.exit_code:
+            raise Unavailable("it runs")
+
+    if cluster.side.is_reference:
+        await kill(cluster, member)
+        await wipe(cluster, member)
+        return
+    await eventually(cluster, f"the exit of {member.name}", attempt, pause=0.1)
+    await kill(cluster, member)
+    if member.service.exit_code != 1:
+        raise Failure(f"a member has the wrong exit code: {member.service.exit_code} of {member.name}")
+
+
+@verb()
+async def has_forgotten(cluster: Cluster, member: Member) -> None:
+    """Demands that ours has none of the writes that were last given up."""
+    if not cluster.side.is_reference:
+        found = await eventually(cluster, "a read", lambda: member.gateway.call("kv/range", **ALL_KEYS))
+        if kept := cluster.given_up & intact_keys(found):
+            raise Failure(f"writes that were given up are back: {member.name} has {len(kept)}")
+
+
+@verb(r"\d+", is_for_each=False)
+async def took_under(cluster: Cluster, _members: list[Member], seconds: str) -> None:
+    """Demands that ours has finished the previous step in less than that many seconds."""
+    if not cluster.side.is_reference and cluster.last_step_seconds >= int(seconds):
+        raise Failure(f"a step is too slow: {cluster.last_step_seconds:.1f} s")

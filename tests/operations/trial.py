@@ -71,7 +71,9 @@ async def play_steps(cluster: Cluster, scenario: Scenario) -> Outcome:
             outcome.position = f"step {number}, `{step}`"
             with (cluster.folder / "steps.log").open("a") as log:
                 print(time.strftime("%T"), outcome.position, file=log)
+            step_began = time.monotonic()
             await steps.perform(cluster, step)
+            cluster.last_step_seconds = time.monotonic() - step_began
     except Failure as failure:
         outcome.failure = str(failure)
         for name, member in cluster.machines.items():

@@ -4,6 +4,7 @@
 use std::process::Command;
 
 use super::{NO_RECONFIG_CHECK, exits_with, has_not_logged, logs, write};
+use crate::support::cluster::requests::delete;
 use crate::support::cluster::{Cluster, Plan, address};
 use crate::support::files::copy_dir;
 use crate::support::server::Kind;
@@ -107,11 +108,13 @@ async fn drill_leaves_production_alone(cluster: &mut Cluster, flags: &[&str]) {
     assert_eq!(cluster.list(0).await.len(), 1, "{flags:?}");
     assert!(cluster.has_key(0, "copied").await && !cluster.has_key(0, "newer").await);
     write(cluster, 0, "drill").await;
+    assert!(delete(&cluster.client(0), "copied").await);
     cluster.stop(0);
     cluster.launch_with(0, &[FORCE]);
     cluster.wait_ready(0).await;
     logs(cluster, 0, IGNORING);
     assert!(cluster.has_key(0, "newer").await && !cluster.has_key(0, "drill").await);
+    assert!(cluster.has_key(0, "copied").await);
     cluster.same_everywhere().await;
 }
 

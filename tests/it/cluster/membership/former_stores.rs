@@ -12,7 +12,6 @@ use crate::support::session::put_request;
 use crate::support::wait::comes_true;
 
 const RAFT_RUNS: &str = "now serving peer/client/metrics";
-const WAITS: &str = "had another store before";
 
 /// Runs the command that the member has logged with its fatal error.
 fn follow_hint(cluster: &Cluster, member: usize) {
@@ -24,50 +23,6 @@ fn follow_hint(cluster: &Cluster, member: usize) {
     shell.env_clear().env("PATH", programs).args(["-c", hint.split('`').nth(1).unwrap()]);
     let result = shell.output().unwrap();
     assert!(result.status.success(), "{hint}: {result:?}");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_that_are_reset_one_by_one_form_a_new_cluster_once_none_has_data() {
-    let mut cluster = Cluster::start(Plan::of(3).with_mutual_tls()).await;
-    write(&cluster, 2, "old").await;
-    (0..3).for_each(|member| cluster.stop(member));
-    // The first member is refused after it has bootstrapped, and the second one before.
-    cluster.members[0].wipe();
-    cluster.launch(0);
-    logs(&cluster, 0, RAFT_RUNS);
-    cluster.launch(2);
-    assert_eq!(cluster.members[0].wait_end().code(), Some(1));
-    logs(&cluster, 2, RAFT_RUNS);
-    cluster.members[1].wipe();
-    exits_with(&mut cluster, 1, &[], "has already been bootstrapped");
-    cluster.kill(2);
-    cluster.members[2].wipe();
-    cluster.launch(2);
-    logs(&cluster, 2, RAFT_RUNS);
-
-    cluster.launch(0);
-    logs(&cluster, 0, &format!("waits for the members at {}.", cluster.members[1].peer_url()));
-    cluster.launch(1);
-    for member in 0..3 {
-        cluster.wait_ready(member).await;
-    }
-    assert!(!cluster.has_key(0, "old").await);
-    cluster.same_everywhere().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_founder_that_is_emptied_before_any_quorum_joins_once_the_others_have_one() {
-    let mut cluster = Cluster::found(Plan::of(5));
-    (0..2).for_each(|member| cluster.launch(member));
-    logs(&cluster, 1, "established TCP streaming connection");
-    cluster.kill(1);
-    cluster.members[1].wipe();
-    cluster.launch(1);
-    logs(&cluster, 1, WAITS);
-    (2..4).for_each(|member| cluster.launch(member));
-    cluster.wait_ready(1).await;
-    cluster.kill(0);
-    write(&cluster, 1, "with its vote").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -131,6 +86,10 @@ async fn joins_after_it_was_killed_and_emptied(plan: Plan) {
     cluster.members[new].by.clear();
     cluster.restart(new).await;
     assert_eq!(cluster.id(new).await, added.id);
+    assert_eq!(cluster.list(new).await.len(), cluster.members.len());
+    for key in 0..12 {
+        assert!(cluster.has_key(new, &key.to_string()).await);
+    }
     write(&cluster, new, "joined").await;
     cluster.same_everywhere().await;
     has_not_logged(&cluster, leader, "has lost data");

@@ -2,12 +2,9 @@
 
 use std::io::{Read, Write};
 
-use etcd::certs::Purpose;
-
-use super::{OTHER_HISTORY, exits_with, logs, restore, save_snapshot, write};
+use super::{OTHER_HISTORY, exits_with, logs, restore, save_snapshot};
 use crate::support::cluster::requests::{get, put};
 use crate::support::cluster::{Cluster, Plan, address};
-use crate::support::pki::{Pki, valid};
 use crate::support::wait::eventually;
 
 async fn first_member_founds_again(plan: Plan) {
@@ -124,24 +121,6 @@ async fn only_a_peer_that_says_it_has_data_holds_up_a_founding() {
         drop(peer);
         logs(&cluster, 0, "starting local member");
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn founders_form_a_cluster_beside_one_with_a_wrong_certificate_which_joins_later() {
-    let mut cluster = Cluster::found(Plan::of(3).with_mutual_tls());
-    let stranger = Pki::new();
-    stranger.issue("peer", Purpose::Peer, &[&address::host().to_string()], valid());
-    let flags = [("cert", "peer.crt"), ("key", "peer.key")]
-        .map(|(flag, file)| format!("--peer-{flag}-file={}", stranger.file(file).display()));
-    cluster.launch_with(2, &flags.each_ref().map(String::as_str));
-    logs(&cluster, 2, "now serving peer/client/metrics");
-    (0..2).for_each(|member| cluster.launch(member));
-    cluster.wait_ready(0).await;
-    write(&cluster, 0, "k").await;
-
-    cluster.kill(2);
-    cluster.restart(2).await;
-    assert!(cluster.has_key(2, "k").await);
 }
 
 /// Each member is restored while the others still run, with the IDs that it had.

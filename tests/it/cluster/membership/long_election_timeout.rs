@@ -24,12 +24,6 @@ async fn in_time<T>(what: &str, action: impl Future<Output = T>) -> T {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sole_member_adds_a_second() {
-    let mut cluster = start(1).await;
-    in_time("member add", cluster.add(0, false)).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_change_while_one_hangs() {
     let mut cluster = start(4).await;
     let leader = cluster.leader().await;

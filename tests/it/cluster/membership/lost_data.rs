@@ -5,8 +5,7 @@ use tonic::Code;
 
 use super::{etcd_error, wait_until_stable};
 use crate::support::cluster::requests::{put, refusal, rpc, try_get};
-use crate::support::cluster::{Cluster, Plan, accepted};
-use crate::support::files::copy_dir;
+use crate::support::cluster::{Cluster, Plan};
 use crate::support::wait::comes_true;
 
 /// Starts a member that must exit with the cause and the remedy.
@@ -64,44 +63,4 @@ async fn a_member_whose_data_was_deleted_exits_and_is_replaced_at_its_own_url() 
     let client = cluster.client(lost);
     let kept = comes_true("a read", async || try_get(&client, "kept").await.ok()).await;
     assert_eq!(kept.as_deref(), Some("1"));
-}
-
-/// Like a Kubernetes pod, the member comes back with the flags that founded the cluster.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_put_back_from_an_older_copy_exits_and_is_replaced_with_its_first_flags() {
-    // Only the leader that received the acknowledgements detects the loss, so avoid elections.
-    let mut cluster = Cluster::start(Plan::production().paced(100, 3_000)).await;
-    let leader = cluster.leader().await;
-    let lost = cluster.follower().await;
-    let id = cluster.id(lost).await;
-    let data = cluster.members[lost].data();
-    let copy = data.with_extension("copy");
-    cluster.stop(lost);
-    copy_dir(&data, &copy);
-    cluster.restart(lost).await;
-    // The second write commits after the leader has the acknowledgement of the first.
-    let third = 3 - leader - lost;
-    cluster.pause(third);
-    for value in ["1", "2"] {
-        put(&cluster.members[lost].client, "forgotten", value).await;
-    }
-    cluster.resume(third);
-    cluster.kill(lost);
-    std::fs::remove_dir_all(&data).unwrap();
-    std::fs::rename(&copy, &data).unwrap();
-    exits_with_remedy(&mut cluster, lost, id);
-    let names_it = |line: &String| line.contains(&format!("member {id:x} has lost data"));
-    comes_true("the leader's log line", async || {
-        cluster.members[leader].output().into_iter().find(names_it)
-    })
-    .await;
-
-    std::fs::remove_dir_all(&data).unwrap();
-    let request = ReplaceRequest { id, peer_urls: vec![cluster.members[lost].peer_url()] };
-    let client = cluster.client(third);
-    comes_true("the replacement to be accepted", async || {
-        accepted(rpc(client.members().replace(request.clone())).await)
-    })
-    .await;
-    takes_over(&mut cluster, lost, id).await;
 }
