@@ -55,8 +55,8 @@ impl From<etcd_storage::StorageError> for CommandError {
     }
 }
 
-impl From<etcd_backup::BackupError> for CommandError {
-    fn from(error: etcd_backup::BackupError) -> Self {
+impl From<etcd_snapshot::SnapshotError> for CommandError {
+    fn from(error: etcd_snapshot::SnapshotError) -> Self {
         Self::Failed(error.to_string())
     }
 }

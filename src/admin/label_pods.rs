@@ -2,9 +2,9 @@
 
 use std::ffi::OsString;
 
-use etcd_cluster::statefulset::label_pods;
 use etcd_command::runtime::block_on;
 use etcd_config::Exit;
+use etcd_kubernetes::label_pods;
 
 const USAGE: &str = "\
 Usage:

@@ -13,7 +13,6 @@ use super::{RateLimits, Tracer, errors};
 use etcd_audit::AuditLog;
 use etcd_base::telemetry::metrics::Registry;
 use etcd_base::types::ids::{ClusterId, MemberId, RequestIds};
-use etcd_cluster::go_snapshot::attachment_source::AttachmentSource;
 use etcd_cluster::maintenance::{
     CorruptionChecker, CrlExchange, Defragmenter, DiskWatch, NearQuota,
 };
@@ -21,6 +20,7 @@ use etcd_config as config;
 use etcd_consensus::lessor::Lessor;
 use etcd_consensus::{self as consensus, LinearReader, Node, Proposer};
 use etcd_proto::etcdserverpb::{AlarmType, Member};
+use etcd_snapshot::attachment_source::AttachmentSource;
 use etcd_state::logins::{Passwords, Provider};
 use etcd_state::reader::Hash;
 use etcd_state::{ReadError, Reader};

@@ -4,14 +4,14 @@ use std::io;
 
 use tonic::Code;
 
-use etcd_backup::BackupError;
-use etcd_backup::download::DownloadError;
-use etcd_backup::encryption::DecryptError;
+use etcd_snapshot::SnapshotError;
+use etcd_snapshot::download::DownloadError;
+use etcd_snapshot::encryption::DecryptError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
     #[error(transparent)]
-    Backup(#[from] BackupError),
+    Backup(#[from] SnapshotError),
     /// The location or its settings are invalid, so that trying again is of no use.
     #[error("cannot use the archive {location:?}: {why}")]
     Location { location: String, why: String },
@@ -86,7 +86,7 @@ impl ArchiveError {
         let Self::Backup(error) = self else { return self };
         match error {
             // The maintenance calls refuse with the code `Unknown`, and a text that begins like this.
-            BackupError::Rpc { status, .. }
+            SnapshotError::Rpc { status, .. }
                 if matches!(
                     status.code(),
                     Code::PermissionDenied | Code::Unauthenticated | Code::InvalidArgument
@@ -94,8 +94,8 @@ impl ArchiveError {
             {
                 Self::Refused(status.message().to_owned())
             }
-            BackupError::TooOld => Self::TooOld,
-            BackupError::Download(DownloadError::Write(source)) => {
+            SnapshotError::TooOld => Self::TooOld,
+            SnapshotError::Download(DownloadError::Write(source)) => {
                 Self::Io { what: "store a snapshot in --scratch-dir", source }
             }
             error => Self::Backup(error),

@@ -10,9 +10,9 @@ use super::attachments::{Newest, newest};
 use super::history::{Point, Source, Target};
 use super::job::{Job, Step};
 use super::restore::{fill, reopen, temporary_member};
-use etcd_backup::Attachments;
-use etcd_backup::own_data::snapshot;
 use etcd_base::files::{self, Resolved};
+use etcd_snapshot::Attachments;
+use etcd_snapshot::stopped_member;
 use etcd_storage::StorageError;
 
 /// Writes the new file `path`. Leaves nothing behind on failure.
@@ -64,7 +64,7 @@ fn write(job: &Job, target: Target, mut file: File, part: &Path) -> Result<Point
     let (_owner, dir, member) = temporary_member(job)?;
     let point = fill(job, target, &dir, true, vec![member], 0)?.point;
     let (_machine, reader) = reopen(&dir)?;
-    snapshot::export(&reader, &attachments(job), &mut file, part, job.stop_flag())?;
+    stopped_member::export(&reader, &attachments(job), &mut file, part, job.stop_flag())?;
     file.sync_all().map_err(StorageError::io("fsync", part))?;
     Ok(point)
 }

@@ -9,11 +9,11 @@ use super::names::{
     End, Folder, Heartbeat, MergedName, SegmentName, SnapshotName, Time, TimelineId,
 };
 use super::seal::unseal;
-use etcd_backup::encryption::Identities;
 use etcd_base::types::fuzz::Seed;
 use etcd_proto::archive::record::Kind;
 use etcd_proto::archive::{Record, Revision, Segment};
 use etcd_proto::mvccpb::{Event, KeyValue};
+use etcd_snapshot::encryption::Identities;
 
 const TIMELINE: TimelineId = TimelineId { began: Time(0), cluster: 1, nonce: 2 };
 const NAME: SegmentName = SegmentName {

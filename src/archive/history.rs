@@ -17,13 +17,13 @@ use super::names::{Time, TimelineId};
 use super::replay::{Limit, Replay};
 use super::scratch::scratch_file;
 use super::store::Store;
-use etcd_backup::contents::Contents;
-use etcd_backup::encryption::Identities;
 use etcd_base::types::range::KeyRange;
 use etcd_base::types::revision::TOMBSTONE_BYTES;
 use etcd_proto::archive::Record;
 use etcd_proto::archive::record::Kind;
 use etcd_proto::mvccpb::KeyValue;
+use etcd_snapshot::contents::Contents;
+use etcd_snapshot::encryption::Identities;
 use etcd_state::StateMetadata;
 use etcd_storage::scratch::ScratchFile;
 

@@ -19,10 +19,10 @@ use super::history::{Point, Source};
 use super::names::{SegmentName, SnapshotName, TimelineId};
 use super::seal::unseal;
 use super::verify::Verdict;
-use etcd_backup::BackupError;
-use etcd_backup::contents::Contents;
-use etcd_backup::known_schema;
 use etcd_proto::archive::Record;
+use etcd_snapshot::SnapshotError;
+use etcd_snapshot::contents::Contents;
+use etcd_snapshot::known_schema;
 use etcd_storage::scratch::ScratchFile;
 
 /// Limits for the segments that are downloaded ahead.
@@ -127,7 +127,7 @@ impl Job {
         let contents = Contents::read(file, path, true)
             .and_then(|contents| contents.check_is_etcds(path).map(|()| contents))
             .map_err(|error| match error {
-                BackupError::Open { .. } => error.into(),
+                SnapshotError::Open { .. } => error.into(),
                 error => ArchiveError::Damaged { object, why: error.to_string() },
             })?;
         known_schema::check(&contents)?;

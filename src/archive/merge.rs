@@ -9,7 +9,7 @@ use super::folder::{Listing, index};
 use super::names::{Folder, MergedName, SegmentName, TimelineId};
 use super::seal::seal;
 use super::store::Store;
-use etcd_backup::encryption::Recipients;
+use etcd_snapshot::encryption::Recipients;
 
 /// Fewer segments than this are not worth a merge.
 const MIN_SEGMENTS: usize = 64;

@@ -13,16 +13,16 @@ use super::history::{Point, Source, Target, download_base, find};
 use super::job::{Job, Step};
 use super::replay::{Limit, Replay, Replayed};
 use super::scratch::scratch_file;
-use etcd_backup::contents::Contents;
-use etcd_backup::offline::{self, Purpose};
-use etcd_backup::{BackupError, fill as snapshot};
-use etcd_backup::{Founding, Member, RestorePoint};
 use etcd_base::files::{AsOwner, Reading};
 use etcd_base::types::identity::Identity;
 use etcd_base::types::ids::{ClusterId, MemberId};
 use etcd_base::types::origin::Origin;
 use etcd_config::key_sources::ephemeral;
+use etcd_consensus::{Founding, Member, RestorePoint};
 use etcd_proto::etcdserverpb::AlarmType;
+use etcd_snapshot::contents::Contents;
+use etcd_snapshot::offline::{self, Purpose};
+use etcd_snapshot::{SnapshotError, fill as snapshot};
 use etcd_state::{
     self as state, LoadedRecords, Machine, Maintenance, Reader, StateError, StateMetadata,
 };
@@ -35,7 +35,7 @@ use etcd_storage::new_data_dir::NewDataDir;
 pub struct NewMember {
     pub dir: NewDataDir,
     pub founding: Founding,
-    /// As [`Snapshot::bump`](etcd_backup::restore::Snapshot::bump).
+    /// As [`Snapshot::bump`](etcd_snapshot::restore::Snapshot::bump).
     pub bump: i64,
     /// Whether the snapshot is downloaded to the source's scratch directory instead of beside `dir`.
     pub uses_scratch_dir: bool,
@@ -71,7 +71,7 @@ fn run(job: &Job, target: Target, member: NewMember) -> Result<Restored, Archive
         member;
     let filled = fill(job, target, &dir, uses_scratch_dir, members, bump)?;
     let Filled { point, revision, base, changes, exact, origin, term, digest } = filled;
-    origin.begin_log(&dir, term, identity.member).map_err(BackupError::from)?;
+    origin.begin_log(&dir, term, identity.member).map_err(SnapshotError::from)?;
     let identity = Identity { cluster: ClusterId(identity.cluster.0 ^ digest), ..identity };
     dir.finish_from(Origin::Restored { revision }, identity)?;
     Ok(Restored { point, revision, base, changes, identity, exact })
@@ -227,12 +227,12 @@ fn digest(chain: &Chain<'_>, revision: i64, metadata: &StateMetadata) -> u64 {
 
 impl From<StateError> for ArchiveError {
     fn from(error: StateError) -> Self {
-        BackupError::from(error).into()
+        SnapshotError::from(error).into()
     }
 }
 
 impl From<StorageError> for ArchiveError {
     fn from(error: StorageError) -> Self {
-        BackupError::from(error).into()
+        SnapshotError::from(error).into()
     }
 }

@@ -4,7 +4,7 @@
 use std::io::{self, BufRead, Read, Write};
 
 use super::ArchiveError;
-use etcd_backup::encryption::{DecryptError, Identities, Recipients};
+use etcd_snapshot::encryption::{DecryptError, Identities, Recipients};
 
 /// The fastest of zstd's regular levels: the agent may share its cores with a member.
 const LEVEL: i32 = 1;
@@ -73,8 +73,8 @@ pub(super) fn unsealing<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use etcd_backup::encryption::is_encrypted;
-    use etcd_backup::encryption::test_keys as keys;
+    use etcd_snapshot::encryption::is_encrypted;
+    use etcd_snapshot::encryption::test_keys as keys;
 
     #[test]
     fn every_recipient_unseals_and_a_wrong_key_is_not_damage() {

@@ -12,10 +12,10 @@ use super::names::{SETTINGS, Time};
 use super::retention::Retention;
 use super::store::Store;
 use super::{ArchiveError, catalog};
-use etcd_backup::encryption::Recipients;
 use etcd_base::types::hash::sha256;
 use etcd_base::types::hex::hex;
 use etcd_proto::etcdserverpb::ResponseHeader;
+use etcd_snapshot::encryption::Recipients;
 
 const DAY: u64 = 86_400;
 const DEFAULT_KEEP_FOR: u64 = 7 * DAY;

@@ -18,14 +18,14 @@ use super::replay::{Limit, Replayed};
 use super::restore::{load, temporary_member};
 use super::scratch::scratch_file;
 use super::settings::Settings;
-use etcd_backup::RestorePoint;
-use etcd_backup::appender::Appender;
-use etcd_backup::offline::{self, Purpose};
-use etcd_backup::{BackupError, fill as snapshot};
+use etcd_consensus::RestorePoint;
 use etcd_proto::archive::Hash;
 use etcd_proto::etcdserverpb::CompactionRequest;
 use etcd_proto::internal::TrimV2;
 use etcd_proto::internal::request::Op;
+use etcd_snapshot::appender::Appender;
+use etcd_snapshot::offline::{self, Purpose};
+use etcd_snapshot::{SnapshotError, fill as snapshot};
 use etcd_state::Reader;
 
 /// The result of one check.
@@ -197,7 +197,7 @@ impl Verifier<'_> {
         match error {
             ArchiveError::Damaged { .. }
             | ArchiveError::Unrestorable(_)
-            | ArchiveError::Backup(BackupError::Entry { .. } | BackupError::Unknown { .. }) => {
+            | ArchiveError::Backup(SnapshotError::Entry { .. } | SnapshotError::Unknown { .. }) => {
                 self.fail(&format!("{name}: {error}"));
                 Ok(())
             }
@@ -243,7 +243,7 @@ fn compare(
         if !prepare(recorded, reader, appender)? {
             continue;
         }
-        let got = reader.hash_kv(revision).map_err(BackupError::from)?.hash;
+        let got = reader.hash_kv(revision).map_err(SnapshotError::from)?.hash;
         if got != expected {
             return Err(ArchiveError::Unrestorable(format!(
                 "the restored history up to revision {revision} has the hash {got}, but the \
@@ -257,7 +257,11 @@ fn compare(
 
 /// Compacts the state as the cluster was when it computed a hash. Returns `false` if the state
 /// cannot give that hash, as when a lagging member computed it.
-fn prepare(hash: &Hash, reader: &Reader, appender: &mut Appender<'_>) -> Result<bool, BackupError> {
+fn prepare(
+    hash: &Hash,
+    reader: &Reader,
+    appender: &mut Appender<'_>,
+) -> Result<bool, SnapshotError> {
     let Hash { revision, compacted, v2_trimmed, .. } = *hash;
     // A trim up to the compacted revision does not change the hash.
     let is_trimmed_further = reader.v2_trimmed() > v2_trimmed.max(compacted).max(0);

@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-use etcd_backup::encryption::{Identities, Recipients};
 use etcd_base::args::{Flag, Values};
 use etcd_command::failure::{ExitKind, Failure};
 use etcd_config::key_sources;
 use etcd_config::{Encryption, KeySource};
+use etcd_snapshot::encryption::{Identities, Recipients};
 use etcd_storage::encryption::MasterKeys;
 
 pub const KEY: Flag<String> = Flag::new(

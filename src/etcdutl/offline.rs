@@ -6,12 +6,12 @@ use std::sync::atomic::AtomicBool;
 use rustix::fs::Mode;
 use rustix::process::umask;
 
-use etcd_backup::BackupError;
-use etcd_backup::migration::carried::Carried;
-use etcd_backup::migration::go::v2::V2Counts;
 use etcd_base::args::Parsed;
 use etcd_base::types::go_formats::io_error;
 use etcd_command::failure::{ExitKind, Failure};
+use etcd_migration::carried::Carried;
+use etcd_migration::go::v2::V2Counts;
+use etcd_snapshot::SnapshotError;
 use etcd_storage::datadir::cancel_lock_waits_on;
 
 /// Runs a command under umask 077: the files that it creates hold all keys, like a data directory.
@@ -24,9 +24,9 @@ pub fn with_private_umask(
 }
 
 /// Converts a backup error into a failure, with Go's wording for operating system errors.
-pub fn backup_failure(error: BackupError) -> Failure {
+pub fn backup_failure(error: SnapshotError) -> Failure {
     let text = match error {
-        BackupError::Open { what, path, source } => {
+        SnapshotError::Open { what, path, source } => {
             format!("{what} {}: {}", path.display(), io_error(&source))
         }
         error => error.to_string(),

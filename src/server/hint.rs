@@ -153,8 +153,8 @@ mod tests {
     use rustix::io::Errno;
 
     use super::*;
-    use etcd_backup::BackupError;
     use etcd_net::transport::BindError;
+    use etcd_snapshot::SnapshotError;
     use etcd_storage::StorageError;
 
     #[test]
@@ -172,7 +172,7 @@ mod tests {
         let failed = |errno: Errno| StorageError::io("create", &dir)(errno.into());
         assert_eq!(hints.after_failed_start(&failed(Errno::ACCESS).into()), None);
 
-        let source = BackupError::from(failed(Errno::ROFS)).into();
+        let source = SnapshotError::from(failed(Errno::ROFS)).into();
         for error in [failed(Errno::ROFS), StorageError::Conversion { dir: dir.clone(), source }] {
             let hint = hints.after_failed_start(&error.into()).unwrap();
             assert!(hint.contains("ReadWriteDirectories"), "{hint}");

@@ -28,7 +28,6 @@ use etcd_base::telemetry::metrics::Registry;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::ids::{MemberId, RequestIds};
 use etcd_base::types::origin::Origin;
-use etcd_cluster::go_snapshot::attachment_source::AttachmentSource;
 use etcd_cluster::maintenance::{
     AutoCompaction, CorruptionChecker, CorruptionCheckerParts, CrlExchange, CrlExchangeParts,
     DefragmentParts, Defragmenter, DiskParts, DiskWatch, NearQuota, NearQuotaParts, QuotaWatch,
@@ -37,11 +36,12 @@ use etcd_cluster::maintenance::{
 use etcd_cluster::startup::{
     GoLogEnd, Identity, check_not_replaced, local_address, watch_for_successor,
 };
-use etcd_cluster::statefulset::Pod;
 use etcd_config::Config;
 use etcd_consensus::lessor::{Lessor, LessorParts};
 use etcd_consensus::{self as consensus, Node, PeerIdentity, Settings};
+use etcd_kubernetes::Pod;
 use etcd_net::transport::{Credentials, Inherited};
+use etcd_snapshot::attachment_source::AttachmentSource;
 use etcd_state::Reader;
 use etcd_storage::applied_mark::AppliedMark;
 use etcd_storage::datadir::{self, DataDir};

@@ -16,10 +16,10 @@ use etcd_api::interim;
 use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
 use etcd_base::types::ids::MemberId;
 use etcd_cluster::startup::{self, Identity, Inquiry, PlanError, RejoinError, mark_lost};
-use etcd_cluster::statefulset::Pod;
 use etcd_config::Config;
 use etcd_consensus::Bootstrap;
 use etcd_installation::Advice;
+use etcd_kubernetes::Pod;
 use etcd_lifecycle::{
     Contents, ListedMember, Note, Obstacle, OpenStore, PodWait, Refusal, Repair, Step, Wait,
     Witness, decide, is_new_cluster,

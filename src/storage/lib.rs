@@ -29,6 +29,7 @@ pub mod history_file;
 mod keyspace;
 pub mod location_mark;
 pub mod new_data_dir;
+pub mod offline;
 pub mod proxy_dir;
 pub mod read_at;
 pub mod scratch;

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use super::report::Report;
-use etcd_backup::migration::conversion::logged_members;
 use etcd_base::telemetry::metrics::Registry;
 use etcd_base::types::url::Url;
 use etcd_cluster::startup::{Identity, Inquiry, reach};
 use etcd_config::Config;
 use etcd_consensus::Member;
 use etcd_lifecycle::{ListedMember, OpenStore, Step};
+use etcd_migration::conversion::logged_members;
 use etcd_net::transport::{Credentials, Material, Metrics};
 
 /// Returns whether the member would convert without the others. Errors of the files are left to the

@@ -10,20 +10,20 @@ use tonic::{Response, Status};
 use super::data::Findings;
 use super::report::Report;
 use super::scratch::Scratch;
-use etcd_backup::BackupError;
-use etcd_backup::contents::database;
-use etcd_backup::migration::conversion::{self, Inspection};
-use etcd_backup::migration::go::v2::V2Content;
 use etcd_base::types::etcd_error::EtcdError;
 use etcd_base::types::url::Url;
 use etcd_base::types::version::Minor;
-use etcd_cluster::go_snapshot::schema::TAKEOVER;
 use etcd_config::{Config, Launch, Tls};
+use etcd_migration::conversion::{self, Inspection};
+use etcd_migration::go::v2::V2Content;
 use etcd_net::client::{Client, Options};
 use etcd_net::transport::{ProbeResult, probe};
 use etcd_proto::etcdserverpb::{
     AuthenticateRequest, MemberListRequest, SnapshotRequest, StatusRequest, StatusResponse,
 };
+use etcd_snapshot::SnapshotError;
+use etcd_snapshot::contents::database;
+use etcd_snapshot::schema::TAKEOVER;
 use etcd_storage::datadir::check_is_exchangeable;
 use etcd_storage::scratch::ScratchFile;
 
@@ -153,20 +153,20 @@ pub(super) async fn copy(
 /// Repeats `attempt` while it fails in a way that the member's writes explain. They do not explain
 /// an error that is the same each time.
 pub(super) fn rehearse(
-    attempt: impl Fn() -> Result<Option<Inspection>, BackupError>,
+    attempt: impl Fn() -> Result<Option<Inspection>, SnapshotError>,
     report: &mut Report,
-) -> Result<Option<Inspection>, BackupError> {
+) -> Result<Option<Inspection>, SnapshotError> {
     let mut errors: Vec<String> = Vec::new();
     for left in (0..ATTEMPTS).rev() {
         match attempt() {
             Ok(None) => {}
-            Err(error @ (BackupError::LogGap { .. } | BackupError::Undecided { .. })) => {
+            Err(error @ (SnapshotError::LogGap { .. } | SnapshotError::Undecided { .. })) => {
                 errors.push(error.to_string());
                 if errors.len() == ATTEMPTS && errors.iter().all(|it| Some(it) == errors.first()) {
                     return Err(error);
                 }
             }
-            Err(BackupError::Log { .. } | BackupError::Open { .. }) if left > 0 => {}
+            Err(SnapshotError::Log { .. } | SnapshotError::Open { .. }) if left > 0 => {}
             outcome => return outcome,
         }
     }

@@ -21,10 +21,10 @@ pub use consensus::*;
 pub use state::*;
 
 use etcd_base::types::phrase::Phrase;
-use etcd_cluster::go_snapshot::ExportError;
 use etcd_cluster::maintenance::DefragmentError;
 pub use etcd_net::client::go_status::{as_go_prints, code_label};
 use etcd_net::transport::{Full, Refusal};
+use etcd_snapshot::export::ExportError;
 
 const STOPPED: &str = "etcdserver: server stopped";
 

@@ -63,9 +63,9 @@ use super::errors;
 use super::metrics::Metrics;
 use etcd_base::tasks::{Stage, Stop, Supervisor};
 use etcd_base::types::method::{Kind, Method, ServedBy, Source};
-use etcd_cluster::go_snapshot::WITHOUT_KEYS;
 use etcd_config::MetricsMode;
 use etcd_net::transport::{Account, Memory};
+use etcd_snapshot::export::WITHOUT_KEYS;
 
 /// Streams that require a leader end after this many consecutive checks without one, an election
 /// timeout apart, as in etcd.

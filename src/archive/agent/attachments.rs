@@ -10,7 +10,7 @@ use super::timeline::Timeline;
 use crate::ArchiveError;
 use crate::attachments::save;
 use crate::names::Time;
-use etcd_backup::cluster::Cluster;
+use etcd_snapshot::cluster::Cluster;
 
 const MAX_INTERVAL: Duration = Duration::from_secs(5);
 /// The time after which the agent checks that the store still has the newest version.

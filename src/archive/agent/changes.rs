@@ -15,9 +15,9 @@ use super::revisions::Assembler;
 use super::timeline::Timeline;
 use super::{REQUEST_TIMEOUT, within};
 use crate::ArchiveError;
-use etcd_backup::BackupError;
-use etcd_backup::cluster::Cluster;
 use etcd_proto::etcdserverpb::ResponseHeader;
+use etcd_snapshot::SnapshotError;
+use etcd_snapshot::cluster::Cluster;
 
 /// Interval of the linearizable reads that show how far the watch is behind.
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
@@ -49,8 +49,8 @@ impl From<ArchiveError> for End {
     }
 }
 
-impl From<BackupError> for End {
-    fn from(error: BackupError) -> Self {
+impl From<SnapshotError> for End {
+    fn from(error: SnapshotError) -> Self {
         Self::Failed(error.into())
     }
 }

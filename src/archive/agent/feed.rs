@@ -10,12 +10,12 @@ use tonic::Status;
 use super::Agent;
 use crate::ArchiveError;
 use crate::scratch::scratch_file;
-use etcd_backup::BackupError;
-use etcd_backup::cluster::Cluster;
-use etcd_backup::spool::Spool;
 use etcd_net::client::watch::Watch;
 use etcd_proto::etcdserverpb::WatchResponse;
 use etcd_proto::mvccpb::Event;
+use etcd_snapshot::SnapshotError;
+use etcd_snapshot::cluster::Cluster;
+use etcd_snapshot::spool::Spool;
 
 pub(super) struct Feed {
     /// The watch to read from once the spool is empty.
@@ -33,15 +33,15 @@ pub(super) struct Feed {
     reads_ahead: bool,
 }
 
-fn failed(status: Status) -> BackupError {
-    BackupError::Rpc { what: "watch the keys", status: Box::new(status) }
+fn failed(status: Status) -> SnapshotError {
+    SnapshotError::Rpc { what: "watch the keys", status: Box::new(status) }
 }
 
 pub(super) fn revision_of(event: &Event) -> i64 {
     event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
 }
 
-pub(super) async fn receive(watch: &mut Watch) -> Result<WatchResponse, BackupError> {
+pub(super) async fn receive(watch: &mut Watch) -> Result<WatchResponse, SnapshotError> {
     let response = watch.responses.message().await.map_err(failed)?;
     match response.ok_or_else(|| failed(Status::unavailable("the watch ended")))? {
         response if response.compact_revision > 0 => {
@@ -58,7 +58,7 @@ impl Feed {
         agent: &Agent,
         cluster: &Cluster,
         from: i64,
-    ) -> Result<Self, BackupError> {
+    ) -> Result<Self, SnapshotError> {
         let current = cluster.watch_all(from, true).await.map_err(failed)?;
         let ahead = Some(cluster.watch_all(0, true).await.map_err(failed)?);
         let spool = scratch_file(&agent.settings.scratch_dir).ok().map(Spool::new);

@@ -16,15 +16,15 @@ use super::timeline::Timeline;
 use super::{limited, within};
 use crate::ArchiveError;
 use crate::scratch::scratch_file;
-use etcd_backup::BackupError;
-use etcd_backup::blocking;
-use etcd_backup::cluster::Cluster;
-use etcd_backup::contents::Contents;
 use etcd_base::types::range::V2_PREFIX;
 use etcd_proto::archive::record::Kind;
 use etcd_proto::archive::{Auth, Hash, Lease, Leases};
 use etcd_proto::internal::AllLimits;
 use etcd_proto::mvccpb::Event;
+use etcd_snapshot::SnapshotError;
+use etcd_snapshot::blocking;
+use etcd_snapshot::cluster::Cluster;
+use etcd_snapshot::contents::Contents;
 
 /// The numbers of the polls.
 const LEASES: usize = 0;
@@ -89,7 +89,7 @@ pub(super) struct Metadata<'a> {
     pub(super) downloading: tokio::sync::Mutex<()>,
 }
 
-pub(super) fn auth_of(contents: &Contents) -> Result<Auth, BackupError> {
+pub(super) fn auth_of(contents: &Contents) -> Result<Auth, SnapshotError> {
     let (users, roles) = contents.users_and_roles()?;
     let (enabled, revision) = contents.auth_state()?;
     Ok(Auth { enabled, revision, users, roles, limits: None })

@@ -38,14 +38,14 @@ use super::store::Store;
 use changes::Changes;
 use continuity::{Divergence, Tail};
 use election::Election;
-use etcd_backup::BackupError;
-use etcd_backup::at_rest::is_encrypted_at_rest;
-use etcd_backup::cluster::Cluster;
-use etcd_backup::encryption::Recipients;
 use etcd_base::tasks::Stop;
 use etcd_net::client::{Client, Options};
 use etcd_net::transport::HandshakeFailure;
 use etcd_proto::etcdserverpb::ResponseHeader;
+use etcd_snapshot::SnapshotError;
+use etcd_snapshot::at_rest::is_encrypted_at_rest;
+use etcd_snapshot::cluster::Cluster;
+use etcd_snapshot::encryption::Recipients;
 use maintenance::Merges;
 use metadata::Metadata;
 use monitor::Operation;
@@ -93,18 +93,18 @@ pub struct Agent {
 }
 
 async fn within<T>(
-    request: impl Future<Output = Result<T, BackupError>>,
-) -> Result<T, BackupError> {
+    request: impl Future<Output = Result<T, SnapshotError>>,
+) -> Result<T, SnapshotError> {
     limited(REQUEST_TIMEOUT, request).await
 }
 
 async fn limited<T>(
     limit: Duration,
-    request: impl Future<Output = Result<T, BackupError>>,
-) -> Result<T, BackupError> {
+    request: impl Future<Output = Result<T, SnapshotError>>,
+) -> Result<T, SnapshotError> {
     timeout(limit, request).await.unwrap_or_else(|_| {
         let status = Box::new(Status::deadline_exceeded(format!("timed out after {limit:?}")));
-        Err(BackupError::Rpc { what: "get a response", status })
+        Err(SnapshotError::Rpc { what: "get a response", status })
     })
 }
 
@@ -181,7 +181,9 @@ impl Agent {
             Ok((cluster, header))
         };
         let (cluster, header) = loop {
-            match reading().await.map_err(|error: BackupError| ArchiveError::from(error).of_agent())
+            match reading()
+                .await
+                .map_err(|error: SnapshotError| ArchiveError::from(error).of_agent())
             {
                 Ok(reached) => break reached,
                 Err(error) if error.is_refusal() => return Err(error),
@@ -204,8 +206,8 @@ impl Agent {
     }
 
     /// Connects to any member that has a leader.
-    async fn connect(&self) -> Result<(Cluster, ResponseHeader), BackupError> {
-        let failed = |what, status| BackupError::Rpc { what, status: Box::new(status) };
+    async fn connect(&self) -> Result<(Cluster, ResponseHeader), SnapshotError> {
+        let failed = |what, status| SnapshotError::Rpc { what, status: Box::new(status) };
         let unusable =
             |error| failed("reach a member", Status::invalid_argument(format!("{error}")));
         let client = Client::lazy(&self.settings.cluster).map_err(unusable)?.requiring_leader();

@@ -5,10 +5,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
 use super::within;
-use etcd_backup::BackupError;
-use etcd_backup::cluster::Cluster;
 use etcd_proto::etcdserverpb::ResponseHeader;
 use etcd_proto::load::{ProgressRequest, ProgressResponse};
+use etcd_snapshot::SnapshotError;
+use etcd_snapshot::cluster::Cluster;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Probed {
@@ -29,7 +29,7 @@ impl Probe {
         Self { cluster, stream: None, has_streams: true }
     }
 
-    pub(super) async fn next(&mut self) -> Result<Probed, BackupError> {
+    pub(super) async fn next(&mut self) -> Result<Probed, SnapshotError> {
         within(async {
             if self.has_streams {
                 match self.by_stream(ProgressRequest::default()).await {
@@ -47,7 +47,7 @@ impl Probe {
     }
 
     /// The member's attachments as JSON; `None` from a Go etcd, an earlier release or a proxy.
-    pub(super) async fn attachments(&mut self) -> Result<Option<String>, BackupError> {
+    pub(super) async fn attachments(&mut self) -> Result<Option<String>, SnapshotError> {
         if !self.has_streams {
             return Ok(None);
         }
@@ -66,7 +66,7 @@ impl Probe {
                 }
                 Err(status) => {
                     let what = "get the CA certificates and cluster settings";
-                    Err(BackupError::Rpc { what, status: Box::new(status) })
+                    Err(SnapshotError::Rpc { what, status: Box::new(status) })
                 }
             }
         })

@@ -8,12 +8,12 @@ use super::feed::revision_of;
 use crate::ArchiveError;
 use crate::names::Time;
 use crate::scratch::scratch_file;
-use etcd_backup::encryption::Recipients;
 use etcd_base::types::hash::sha256;
 use etcd_proto::archive::record::Kind;
 use etcd_proto::archive::{self, Record, Segment};
 use etcd_proto::etcdserverpb::WatchResponse;
 use etcd_proto::mvccpb::Event;
+use etcd_snapshot::encryption::Recipients;
 use etcd_storage::scratch::ScratchFile;
 
 /// Size from which encoded records move from memory to a scratch file.

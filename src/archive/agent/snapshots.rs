@@ -20,12 +20,12 @@ use crate::chain::Span;
 use crate::names::{SnapshotName, Time};
 use crate::request::Request;
 use crate::scratch::scratch_file;
-use etcd_backup::BackupError;
-use etcd_backup::blocking;
-use etcd_backup::cluster::Cluster;
-use etcd_backup::contents::Contents;
 use etcd_base::tasks::Backoff;
 use etcd_base::types::byte_size::byte_size;
+use etcd_snapshot::SnapshotError;
+use etcd_snapshot::blocking;
+use etcd_snapshot::cluster::Cluster;
+use etcd_snapshot::contents::Contents;
 use etcd_storage::scratch::ScratchFile;
 
 /// A snapshot is due early after this many bytes of changes, or after its own size if that is more.
@@ -235,7 +235,7 @@ impl Snapshots<'_> {
                 "the snapshot does not match the archived changes: the cluster may have been \
                  restored or replaced",
             ));
-            return Err(BackupError::Rpc { what: "use the snapshot", status }.into());
+            return Err(SnapshotError::Rpc { what: "use the snapshot", status }.into());
         }
         // If the cluster was restored during the download, the timeline ends here and the snapshot
         // is dropped.
@@ -286,7 +286,7 @@ impl Snapshots<'_> {
             }
             let status =
                 Box::new(Status::deadline_exceeded("the member stopped sending the snapshot"));
-            BackupError::Rpc { what: "get a snapshot", status }
+            SnapshotError::Rpc { what: "get a snapshot", status }
         };
         tokio::select! {
             received = cluster.snapshot(file, progress) => received?,

@@ -13,9 +13,9 @@ use super::revisions::Assembler;
 use super::{Agent, REQUEST_TIMEOUT};
 use crate::ArchiveError;
 use crate::names::{Heartbeat, Time};
-use etcd_backup::BackupError;
-use etcd_backup::cluster::Cluster;
 use etcd_proto::etcdserverpb::ResponseHeader;
+use etcd_snapshot::SnapshotError;
+use etcd_snapshot::cluster::Cluster;
 
 /// The heartbeat this many after one that was read reports a revision from after that read.
 const HEARTBEATS_TO_CATCH_UP: u64 = 3;
@@ -48,7 +48,7 @@ impl<'a> Standby<'a> {
                 self.agent.connect().await.map(|(cluster, header)| (Probe::new(cluster), header))
             }
         };
-        let failed = |error: BackupError| self.agent.monitor.failed(Operation::Cluster, error);
+        let failed = |error: SnapshotError| self.agent.monitor.failed(Operation::Cluster, error);
         let (probe, header) = reached.map_err(failed).ok()?;
         self.agent.saw(&header);
         self.agent.monitor.succeeded(Operation::Cluster);
@@ -135,7 +135,8 @@ impl<'a> Standby<'a> {
             done => return Ok(done.map(drop)),
         };
         let watch = cluster.watch_all(overlap.next, true).await;
-        let failed = |status| BackupError::Rpc { what: "watch the keys", status: Box::new(status) };
+        let failed =
+            |status| SnapshotError::Rpc { what: "watch the keys", status: Box::new(status) };
         let mut watch = watch.map_err(failed)?;
         let mut assembler = Assembler::new(salt.clone(), settings.scratch_dir.clone());
         while !overlap.is_done() {

@@ -14,7 +14,7 @@ use crate::ArchiveError;
 use crate::names::{End, SegmentName, Time, TimelineId};
 use crate::scratch::scratch_file;
 use crate::seal::seal;
-use etcd_backup::spool::Spool;
+use etcd_snapshot::spool::Spool;
 use etcd_storage::scratch::ScratchFile;
 
 /// The maximum bytes of queued segments in memory; further segments go to the spool.

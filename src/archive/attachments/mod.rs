@@ -11,8 +11,8 @@ use super::moment::display;
 use super::names::{AttachmentsName, Heartbeat, Time, TimelineId};
 use super::seal::{seal, unseal};
 use super::store::Store;
-use etcd_backup::Attachments;
-use etcd_backup::encryption::{Identities, Recipients};
+use etcd_snapshot::Attachments;
+use etcd_snapshot::encryption::{Identities, Recipients};
 
 /// How far the data may be ahead of the last comparison of the attachments without a warning.
 const MAX_LAG: Duration = Duration::from_secs(60);

@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 use super::*;
 use crate::names::HEARTBEAT;
 use crate::scratch::scratch_file;
-use etcd_backup::encryption::{DecryptError, Identities, Recipients};
+use etcd_snapshot::encryption::{DecryptError, Identities, Recipients};
 use etcd_storage::scratch::ScratchFile;
 
 const TIMELINE: &str = "20261226T140500.007Z-0000000000000abc-0001";
@@ -172,7 +172,7 @@ async fn a_snapshot_of_several_parts_comes_back_or_is_called_damaged() {
 #[tokio::test]
 async fn an_encrypted_snapshot_needs_its_identity() {
     let (dir, store) = archive().await;
-    let (recipients, identities) = etcd_backup::encryption::test_keys(false);
+    let (recipients, identities) = etcd_snapshot::encryption::test_keys(false);
     let file = scratch_file(dir.path()).unwrap();
     let name = "t/a.db.zst.age";
     file.append(b"secret").unwrap();

@@ -17,7 +17,7 @@ use tokio::task::{JoinError, spawn_blocking};
 
 use super::{Backend, Cause, Store, s3};
 use crate::{ArchiveError, seal};
-use etcd_backup::encryption::{DecryptError, Identities, Recipients};
+use etcd_snapshot::encryption::{DecryptError, Identities, Recipients};
 use etcd_storage::scratch::ScratchFile;
 
 /// The smallest part that S3 takes. Three parts are in memory at a time.

@@ -1,11 +1,11 @@
 //! `backup`.
 
 use super::command;
-use etcd_backup::live_copy;
-use etcd_backup::own_data::MemberDirs;
 use etcd_base::args::{Flag, Parsed};
 use etcd_command::Command;
 use etcd_command::failure::{ExitKind, Failure};
+use etcd_snapshot::live_copy;
+use etcd_storage::offline::MemberDirs;
 use etcdutl::data_dir::{DATA_DIR, WAL_DIR, directory, path};
 use etcdutl::encryption::{KEY, master_keys};
 use etcdutl::offline::with_private_umask;

@@ -12,12 +12,12 @@ use crate::global_flags::WRITE_OUT;
 use crate::offline::backup_failure;
 use crate::usage::flags::{self as usage_flags, DEPTH, LIMIT, SEPARATOR};
 use crate::usage::print::Style;
-use etcd_backup::usage::usage;
 use etcd_base::args::Parsed;
 use etcd_command::Command;
 use etcd_command::failure::Failure;
 use etcd_command::format::Format;
 use etcd_command::output::show;
+use etcd_snapshot::usage::usage;
 
 pub(super) static COMMAND: Command = Command {
     flags: &[DEPTH.spec, IDENTITY.spec, LIMIT.spec, SEPARATOR.spec],

@@ -7,13 +7,13 @@ use crate::commands::command;
 use crate::data_dir::{failed, path};
 use crate::encryption::{KEY, master_keys};
 use crate::offline::{backup_failure, interrupt_flag, print_carried, with_private_umask};
-use etcd_backup::migration::go::directory::rank;
-use etcd_backup::migration::import::{self, Imported, Old};
 use etcd_base::args::{Flag, Parsed, flags};
 use etcd_base::files::Reading;
 use etcd_base::types::ids::MemberId;
 use etcd_command::failure::{ExitKind, Failure};
 use etcd_command::{Arguments, Command};
+use etcd_migration::go::directory::rank;
+use etcd_migration::import::{self, Imported, Old};
 use etcd_storage::datadir::{as_owner, pinned_target};
 use etcd_storage::new_data_dir::NewDataDir;
 

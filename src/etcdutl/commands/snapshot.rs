@@ -15,12 +15,6 @@ use crate::new_cluster::{
     OutputDir, TOKEN, added, bump, new_cluster,
 };
 use crate::offline::{backup_failure, interrupt_flag, with_private_umask};
-use etcd_backup::BackupError;
-use etcd_backup::contents::Contents;
-use etcd_backup::own_data::snapshot;
-use etcd_backup::restore::{self, Snapshot};
-use etcd_backup::snapshot_file;
-use etcd_backup::status::{self, Status};
 use etcd_base::args::{Flag, Parsed, Spec, flags};
 use etcd_base::files;
 use etcd_base::types::byte_size::byte_size as size;
@@ -31,6 +25,12 @@ use etcd_command::format::{Format, table};
 use etcd_command::output::{show, show_help};
 use etcd_command::runtime::block_on;
 use etcd_command::{Arguments, Command};
+use etcd_snapshot::SnapshotError;
+use etcd_snapshot::contents::Contents;
+use etcd_snapshot::restore::{self, Snapshot};
+use etcd_snapshot::snapshot_file;
+use etcd_snapshot::status::{self, Status};
+use etcd_snapshot::stopped_member;
 use etcd_storage::datadir::{StoppedMember, flock_with_timeout};
 
 pub(super) static GROUP: Command = command("snapshot", "[command]", "Manages snapshots");
@@ -69,7 +69,7 @@ fn save(parsed: &Parsed) -> Result<(), Failure> {
     let stop = interrupt_flag()?;
     let skip_wal = parsed.values.get(&SKIP_WAL);
     let revision =
-        snapshot::save(&member, &keys, files::pinned(&target), &recipients, skip_wal, &stop)
+        stopped_member::save(&member, &keys, files::pinned(&target), &recipients, skip_wal, &stop)
             .map_err(backup_failure)?;
     eprintln!("saved revision {revision} of {}", data_dir.display());
     if skip_wal {
@@ -291,7 +291,7 @@ pub(super) fn open(path: &Path, parsed: &Parsed) -> Result<Contents, Failure> {
     }
     // Stat the snapshot file first, as etcd does, so that a missing one gets the same error.
     std::fs::metadata(path).map_err(|source| {
-        backup_failure(BackupError::Open { what: "stat", path: path.to_path_buf(), source })
+        backup_failure(SnapshotError::Open { what: "stat", path: path.to_path_buf(), source })
     })?;
     snapshot_file::open(path, &identities(&parsed.values)?, false).map_err(backup_failure)
 }

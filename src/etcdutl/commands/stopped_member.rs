@@ -8,19 +8,20 @@ use super::command;
 use crate::data_dir::{DATA_DIR, WAL_DIR, directory, failed, open, path};
 use crate::encryption::{KEY, OLD_KEYS, master_keys};
 use crate::offline::{backup_failure, with_private_umask};
-use etcd_backup::contents::database;
-use etcd_backup::migration::go::v2::V2Content;
-use etcd_backup::own_data::MemberDirs;
-use etcd_backup::own_data::snapshot::MemberCopy;
-use etcd_backup::{BackupError, own_data};
 use etcd_base::args::{Parsed, flags};
 use etcd_base::types::byte_size::byte_size as size;
 use etcd_base::types::range::{KeyRange, V2_PREFIX};
 use etcd_command::Command;
 use etcd_command::failure::{ExitKind, Failure};
 use etcd_command::output::show_help;
+use etcd_migration::go::v2::V2Content;
+use etcd_snapshot::SnapshotError;
+use etcd_snapshot::contents::database;
+use etcd_snapshot::stopped_member::MemberCopy;
 use etcd_storage::datadir::StoppedMember;
 use etcd_storage::encryption::MasterKeys;
+use etcd_storage::offline;
+use etcd_storage::offline::MemberDirs;
 
 flags! { BACKUP_FLAGS + [DATA_DIR, WAL_DIR, KEY, OLD_KEYS];
     BACKUP_DIR: String = "backup-dir", "directory to copy to (required)";
@@ -53,7 +54,7 @@ fn backup(parsed: &Parsed) -> Result<(), Failure> {
     let keys = master_keys(&parsed.values)?;
     let from = MemberDirs { root: &data_dir, wal: wal_dir.as_deref() };
     let to = MemberDirs { root: &target, wal: target_wal.as_deref() };
-    own_data::copy(from, to, &keys).map_err(|error| failed(&error))?;
+    offline::copy(from, to, &keys).map_err(|error| failed(&error))?;
     eprintln!(
         "copied {} to {}: the copy has the same member ID",
         data_dir.display(),
@@ -101,7 +102,7 @@ fn count_own_nodes(
     data_dir: &Path,
     wal_dir: Option<&Path>,
     keys: &MasterKeys,
-) -> Result<u64, BackupError> {
+) -> Result<u64, SnapshotError> {
     let member = StoppedMember::open(data_dir, wal_dir)?;
     let dir = env::temp_dir().join(format!("etcdutl-check-{}", process::id()));
     Ok(MemberCopy::new(&member, keys, &dir, false)?
@@ -123,7 +124,7 @@ pub fn defrag(parsed: &Parsed) -> Result<(), Failure> {
     let (data_dir, wal_dir) = directory(parsed);
     let dir = data_dir.display();
     let keys = master_keys(&parsed.values)?;
-    let sizes = own_data::defragment(&data_dir, wal_dir.as_deref(), &keys).map_err(|error| {
+    let sizes = offline::defragment(&data_dir, wal_dir.as_deref(), &keys).map_err(|error| {
         Failure::new(ExitKind::Error, format!("Failed to defragment etcd data[{dir}] ({error})"))
     })?;
     let before = size(sizes.before);

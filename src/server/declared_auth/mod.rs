@@ -16,7 +16,7 @@ use etcd_audit::{Entry, Kind, OK};
 use etcd_base::args::password::stripped;
 use etcd_base::tasks::{Stage, Supervisor};
 use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
-use etcd_cluster::statefulset::{DeclaredAuth, Pod};
+use etcd_kubernetes::{DeclaredAuth, Pod};
 use etcd_state::auth::{Auth, ROOT, has_no_password};
 use plan::{Change, NewPasswords};
 

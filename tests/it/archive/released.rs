@@ -11,8 +11,8 @@ use etcd::certs::{CertificateInfo, PublicTrust, RootFit, SavedTrust, Vouched};
 use etcd::config::Policy;
 use etcd::config::policy::Item;
 use etcd::proto::etcdserverpb::StatusRequest;
-use etcd_backup::encryption::Identities;
-use etcd_backup::{Attachments, snapshot_file};
+use etcd_snapshot::encryption::Identities;
+use etcd_snapshot::{Attachments, snapshot_file};
 use serde_json::json;
 
 use super::harness::state::State;

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::Command;
 
 use etcd::certs::{PublicTrust, RevocationList, certificates_in};
-use etcd_backup::encryption::Identities;
-use etcd_backup::{Attachments, snapshot_file};
+use etcd_snapshot::encryption::Identities;
+use etcd_snapshot::{Attachments, snapshot_file};
 
 use crate::cert::load::url;
 use crate::cert::machines::Machine;

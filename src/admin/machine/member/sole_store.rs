@@ -62,8 +62,8 @@ async fn served_revision(config: &Config) -> Result<i64, String> {
 /// The newest writes may be only in the WAL, which is replayed on a copy.
 #[cfg(feature = "tools")]
 fn stored_revision(config: &Config, member: &StoppedMember) -> Result<i64, String> {
-    use etcd_backup::own_data::snapshot::MemberCopy;
     use etcd_config::key_sources;
+    use etcd_snapshot::stopped_member::MemberCopy;
     use etcd_storage::store_size::StoreSize;
 
     /// Far more than an unused store has. The temporary directory may be in memory.

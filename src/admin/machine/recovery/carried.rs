@@ -4,9 +4,9 @@ use super::sources::{Data, Source, run_etcdctl};
 use super::{IDENTITY, TIMELINE};
 use crate::args::Args;
 use crate::cert::context::Context;
-use etcd_backup::Attachments;
 use etcd_config::Policy;
 use etcd_pki::certs::PublicTrust;
+use etcd_snapshot::Attachments;
 
 /// Empty for a backup of an earlier release, and for a data directory.
 pub(super) struct Carried {

@@ -15,13 +15,13 @@ use super::{ARCHIVE, IDENTITY, TIMELINE, TO_REVISION, TO_TIME};
 use crate::args::Args;
 use crate::cert::context::{self, Context};
 use crate::error::CommandError;
-use etcd_backup::contents::Contents;
-use etcd_backup::encryption::Identities;
-use etcd_backup::own_data::snapshot;
-use etcd_backup::{BackupError, snapshot_file};
 use etcd_base::files::{Account, Resolved, can_read_all, unpinned};
 use etcd_config::Config;
 use etcd_lifecycle::{ListedMember, Position};
+use etcd_snapshot::contents::Contents;
+use etcd_snapshot::encryption::Identities;
+use etcd_snapshot::stopped_member;
+use etcd_snapshot::{SnapshotError, snapshot_file};
 use etcd_storage::datadir::{RecoveryDir, StoppedMember, segments};
 use etcd_storage::encryption::MasterKeys;
 use etcd_storage::{StorageError, contact_mark};
@@ -134,7 +134,7 @@ impl SourceReader<'_> {
                 let files: Vec<PathBuf> = identities.iter().map(PathBuf::from).collect();
                 let identities = Identities::read(&files).map_err(CommandError::Failed)?;
                 let contents = match snapshot_file::open(path, &identities, true) {
-                    Err(BackupError::NoHash) => {
+                    Err(SnapshotError::NoHash) => {
                         return Err(CommandError::Failed(format!(
                             "{} is truncated, or has no checksum. If it is the Go etcd's \
                              member/snap/db, run `etcdutl snapshot restore --skip-hash-check`, \
@@ -151,7 +151,7 @@ impl SourceReader<'_> {
     }
 
     /// Reads a stopped member, with all entries of its log.
-    pub(super) fn store(&self, root: &Path, wal_dir: Option<&Path>) -> Result<Data, BackupError> {
+    pub(super) fn store(&self, root: &Path, wal_dir: Option<&Path>) -> Result<Data, SnapshotError> {
         // Where the owner's IDs would hide root's files, root copies them into a folder of its own.
         let is_hidden = |dir: &Path| !can_read_all() && Account::current().is_locked_out_below(dir);
         let owner = self.dir.as_owner()?;
@@ -159,7 +159,7 @@ impl SourceReader<'_> {
             owner.filter(|_| !(is_hidden(&root.join("member")) || wal_dir.is_some_and(is_hidden)));
         let member = StoppedMember::open(root, wal_dir)?;
         let folder = self.dir.scratch().join("copy");
-        let contents = snapshot::read(&member, self.keys, &folder, &AtomicBool::new(false))?;
+        let contents = stopped_member::read(&member, self.keys, &folder, &AtomicBool::new(false))?;
         Data::of(contents, date_of_store(root, member.wal()?))
     }
 
@@ -220,7 +220,7 @@ pub(super) fn run_etcdctl(
 }
 
 impl Data {
-    fn of(contents: Contents, date: Option<Date>) -> Result<Self, BackupError> {
+    fn of(contents: Contents, date: Option<Date>) -> Result<Self, SnapshotError> {
         let (term, index) = contents.applied()?;
         let position = Position { term, index, revision: contents.revision()? };
         let members = contents.members()?.into_iter().map(ListedMember::from).collect();

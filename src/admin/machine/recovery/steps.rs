@@ -15,8 +15,6 @@ use crate::error::CommandError;
 use crate::machine::settings::STANDBY;
 use crate::machine::{Machine, systemctl};
 use crate::report::Report;
-use etcd_backup::status::live_keys;
-use etcd_backup::{BackupError, Founding, Member, recovery};
 use etcd_base::files::Resolved;
 use etcd_base::types::history::HistoryId;
 use etcd_base::types::ids::{ClusterId, MemberId};
@@ -24,9 +22,12 @@ use etcd_cluster::startup::{self, Identity, Inquiry};
 use etcd_command::guard::Harm;
 use etcd_config::Config;
 use etcd_config::key_sources;
+use etcd_consensus::{Founding, Member};
 use etcd_installation::{Advice, CertTask, Certificates};
 use etcd_lifecycle::{Contents, ListedMember, RecoveryFacts, RecoveryPlan, plan_recovery};
 use etcd_net::transport::{Credentials, random};
+use etcd_snapshot::status::live_keys;
+use etcd_snapshot::{SnapshotError, recovery};
 use etcd_storage::StorageError;
 use etcd_storage::datadir::{RecoveryDir, StoreFiles, V2_PENDING, inspect};
 use etcd_storage::encryption::MasterKeys;
@@ -46,7 +47,7 @@ pub(super) struct Recovery {
     pub(super) trust: TrustPlan,
     /// This machine's store, or why it was not read. Neither is known while its member runs.
     stored: Option<Data>,
-    pub(super) read_error: Option<BackupError>,
+    pub(super) read_error: Option<SnapshotError>,
     /// Whether a backup may replace the store even if there is no space to compare the two.
     accepts_data_loss: bool,
     space: DiskSpace,
@@ -58,12 +59,12 @@ fn failed(error: &impl ToString) -> CommandError {
 }
 
 /// Whether the store itself is at fault, and not the machine or the settings.
-fn is_damage(error: &BackupError) -> bool {
+fn is_damage(error: &SnapshotError) -> bool {
     match error {
-        BackupError::Storage(StorageError::Headless { .. }) => true,
-        BackupError::Storage(error) => error.is_damage(),
-        BackupError::State(error) => error.is_damage(),
-        BackupError::Consensus(error) => error.is_damage(),
+        SnapshotError::Storage(StorageError::Headless { .. }) => true,
+        SnapshotError::Storage(error) => error.is_damage(),
+        SnapshotError::State(error) => error.is_damage(),
+        SnapshotError::Consensus(error) => error.is_damage(),
         _ => false,
     }
 }

@@ -21,8 +21,8 @@ use crate::grpc::Shared;
 use crate::grpc::identity::CallCredentials;
 use etcd_base::failpoint::scaled;
 use etcd_base::types::byte_size::byte_size;
-use etcd_cluster::go_snapshot::{Blob, Export, ExportError};
 use etcd_proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
+use etcd_snapshot::export::{Blob, Export, ExportError};
 use etcd_state::CompactionGuard;
 
 /// Messages that change threads together: 512 KiB.

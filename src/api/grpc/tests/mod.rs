@@ -20,7 +20,6 @@ use tower::util::BoxCloneSyncService;
 use super::{Body, CallBody, Deadline, Grpc, check_head};
 use crate::{Backend, Health};
 use etcd_base::types::ids::{ClusterId, MemberId, RequestIds};
-use etcd_cluster::go_snapshot::attachment_source::AttachmentSource;
 use etcd_cluster::maintenance::{
     CorruptionChecker, CorruptionCheckerParts, CrlExchange, CrlExchangeParts, DefragmentParts,
     Defragmenter, DiskParts, DiskWatch,
@@ -43,6 +42,7 @@ use etcd_proto::etcdserverpb::{
 };
 use etcd_proto::health::HealthCheckRequest;
 use etcd_proto::health::health_client::HealthClient;
+use etcd_snapshot::attachment_source::AttachmentSource;
 use etcd_state::logins::{Passwords, Provider};
 use etcd_storage::disk_space::Space;
 use etcd_watch::Hub;

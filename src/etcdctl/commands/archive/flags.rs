@@ -12,10 +12,10 @@ use etcd_archive::names::Time;
 use etcd_archive::settings::Keep;
 use etcd_archive::store::Store;
 use etcd_archive::{ArchiveError, moment};
-use etcd_backup::BackupError;
 use etcd_base::args::{Flag, Values};
 use etcd_base::types::duration;
 use etcd_command::failure::{ExitKind, Failure};
+use etcd_snapshot::SnapshotError;
 pub(crate) use etcdutl::encryption::{ENCRYPT_TO, IDENTITY, identities, recipients};
 use etcdutl::offline::backup_failure;
 
@@ -105,7 +105,7 @@ pub(crate) fn scratch_dir(values: &Values) -> PathBuf {
 
 pub(crate) fn failed(error: ArchiveError) -> Failure {
     match error {
-        ArchiveError::Interrupted | ArchiveError::Backup(BackupError::Interrupted) => {
+        ArchiveError::Interrupted | ArchiveError::Backup(SnapshotError::Interrupted) => {
             Failure::new(ExitKind::Interrupted, error.to_string())
         }
         ArchiveError::Backup(error) => backup_failure(error),

@@ -4,13 +4,13 @@ use std::io;
 use std::path::Path;
 
 use crate::commands::command;
-use etcd_backup::encryption;
 use etcd_base::args::{Parsed, flags};
 use etcd_base::files::create_private;
 use etcd_base::types::go_formats::io_error;
 use etcd_command::Command;
 use etcd_command::failure::{ExitKind, Failure};
 use etcd_command::output::show;
+use etcd_snapshot::encryption;
 
 flags! { FLAGS;
     POST_QUANTUM: bool = "post-quantum",

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use etcd_backup::contents::Contents;
 use etcd_pki::certs::{CertificateInfo, Layout, PublicTrust, Purpose, certificates_in};
+use etcd_snapshot::contents::Contents;
 
 /// False if that is not known. After a rotation, the server's chain still leads to the former root.
 pub(super) fn is_of_other_cas(snapshot: &Contents, pki_dir: &Path) -> bool {

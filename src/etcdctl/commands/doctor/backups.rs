@@ -23,13 +23,13 @@ use etcd_archive::catalog::Catalog;
 use etcd_archive::moment::display_length;
 use etcd_archive::names::Time;
 use etcd_archive::store::Store;
-use etcd_backup::BackupError;
-use etcd_backup::contents::Contents;
 use etcd_base::files;
 use etcd_base::types::go_formats::{io_error, parse_bool};
 use etcd_command::failure::Failure;
 use etcd_config::{Launch, Service};
 use etcd_installation::{Advice, ClientTask, Installation};
+use etcd_snapshot::SnapshotError;
+use etcd_snapshot::contents::Contents;
 
 /// As in the alert `EtcdArchiveStalled`.
 const MAX_ARCHIVE_AGE: Duration = Duration::from_secs(15 * 60);
@@ -241,7 +241,7 @@ async fn snapshots(
         let name = path.display().to_string();
         let pki_dir = pki_dir.map(Path::to_owned);
         let verify = move || {
-            let file = files::open(&path).map_err(BackupError::io("open", &path))?;
+            let file = files::open(&path).map_err(SnapshotError::io("open", &path))?;
             let contents = Contents::read(file, &path, true)?;
             Ok(pki_dir.is_some_and(|dir| is_of_other_cas(&contents, &dir)))
         };
@@ -253,7 +253,7 @@ async fn snapshots(
                 found.damage.push(format!("{name} is from a cluster that uses different CAs"));
                 continue;
             }
-            None | Some(Err(BackupError::Open { .. })) => {
+            None | Some(Err(SnapshotError::Open { .. })) => {
                 found.unchecked = Some(format!(
                     "whether {name} is intact: check the file with `etcdutl snapshot status`"
                 ));

@@ -11,8 +11,8 @@ use super::report::Report;
 use super::survey::{Seen, Survey, name_of};
 use etcd_admin::checklist::{Finding, Severity};
 use etcd_base::types::byte_size::byte_size;
-use etcd_cluster::go_snapshot::schema::TAKEOVER;
 use etcd_installation::{Advice, ClientTask, Installation};
+use etcd_snapshot::schema::TAKEOVER;
 
 const QUOTA_WARNING: f64 = 0.85;
 const QUOTA_CRITICAL: f64 = 0.95;

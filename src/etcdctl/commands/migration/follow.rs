@@ -10,15 +10,15 @@ use rustix::process::umask;
 use crate::commands::command;
 use crate::progress::Progress;
 use crate::session::{Environment, Session, block_on};
-use etcd_backup::BackupError;
-use etcd_backup::migration::live;
-use etcd_backup::migration::live::{FollowError, Followed, Step, V2Options};
 use etcd_base::args::{Parsed, Values, flags};
 use etcd_base::files::Reading;
 use etcd_base::types::byte_size::byte_size as size;
 use etcd_command::failure::{ExitKind, Failure};
 use etcd_command::output::show;
 use etcd_command::{Arguments, Command};
+use etcd_migration::live;
+use etcd_migration::live::{FollowError, Followed, Step, V2Options};
+use etcd_snapshot::SnapshotError;
 use etcd_storage::StorageError;
 use etcd_storage::datadir::{as_owner, pinned_target};
 use etcd_storage::new_data_dir::NewDataDir;
@@ -145,7 +145,7 @@ fn summarize(followed: &Followed, data_dir: &Path) -> Result<(), Failure> {
 
 pub(super) fn failed(error: FollowError) -> Failure {
     match error {
-        FollowError::Backup(BackupError::Interrupted) => {
+        FollowError::Backup(SnapshotError::Interrupted) => {
             Failure::new(ExitKind::Interrupted, error.to_string())
         }
         FollowError::Backup(error) => backup_failure(error),

@@ -6,11 +6,11 @@ use super::follow::failed;
 use crate::commands::command;
 use crate::global_flags::COMMAND_TIMEOUT;
 use crate::session::{Environment, Session, block_on};
-use etcd_backup::migration::live::{self, ANNOUNCEMENT_TTL, Followers, RollCall};
 use etcd_base::args::{Parsed, flags};
 use etcd_command::Command;
 use etcd_command::failure::{ExitKind, Failure};
 use etcd_command::output::show;
+use etcd_migration::live::{self, ANNOUNCEMENT_TTL, Followers, RollCall};
 
 flags! { FLAGS;
     FORCE: bool = "force", "do not check that the `etcdctl follow` processes are ready";

@@ -16,9 +16,6 @@ use crate::print::endpoints::size;
 use crate::progress::Progress;
 use crate::session::client_log::log;
 use crate::session::{Environment, Session, block_on};
-use etcd_backup::at_rest::is_encrypted_at_rest;
-use etcd_backup::download::{DownloadError, download};
-use etcd_backup::encryption::Recipients;
 use etcd_base::args::Parsed;
 use etcd_base::files::{self, Resolved};
 use etcd_base::tasks::Signals;
@@ -29,6 +26,9 @@ use etcd_command::failure::as_go_prints;
 use etcd_command::failure::{ExitKind, Failure};
 use etcd_command::output::show;
 use etcd_proto::etcdserverpb::SnapshotRequest;
+use etcd_snapshot::at_rest::is_encrypted_at_rest;
+use etcd_snapshot::download::{DownloadError, download};
+use etcd_snapshot::encryption::Recipients;
 use etcdutl::encryption::{ENCRYPT_TO, recipients};
 
 const PLAINTEXT: &str = "the member encrypts its data at rest, but this snapshot is in plaintext: \

@@ -7,10 +7,10 @@ use crate::commands::command;
 use crate::data_dir::{DATA_DIR, WAL_DIR, directory};
 use crate::encryption::{KEY, OLD_KEYS, master_keys};
 use crate::offline::{backup_failure, interrupt_flag, with_private_umask};
-use etcd_backup::migration::revert::{self, RevertError};
 use etcd_base::args::{Flag, Parsed};
 use etcd_command::failure::{ExitKind, Failure};
 use etcd_command::{Arguments, Command};
+use etcd_migration::revert::{self, RevertError};
 use etcd_storage::StorageError;
 
 const DROP_V2: Flag<bool> =

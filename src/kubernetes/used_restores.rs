@@ -1,0 +1,97 @@
+//! The IDs of the restores that have been carried out. The ConfigMap and every volume list them
+//! all, so that an ID is known as long as any of these survives.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use etcd_base::files::{self, Access, Replacement};
+
+/// What the ConfigMap says about restores.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Recorded<'a> {
+    pub(crate) requested: Option<&'a str>,
+    pub(crate) last: Option<&'a str>,
+    /// One ID on each line.
+    pub(crate) all: Option<&'a str>,
+}
+
+/// Returns the IDs that the ConfigMap or the volume knows, and keeps them on the volume.
+pub(crate) fn remember(volume: &Path, pod: &str, recorded: Recorded<'_>) -> BTreeSet<String> {
+    let all_file = volume.join(format!("{pod}.restores"));
+    // Releases before 0.19.0 know only this file.
+    let last_file = volume.join(format!("{pod}.restored"));
+    let [all, last] = [&all_file, &last_file].map(|path| fs::read_to_string(path).ok());
+    let lists = [all.as_deref(), last.as_deref(), recorded.all, recorded.last];
+    let lines = lists.into_iter().flatten().flat_map(str::lines);
+    let mut used: BTreeSet<String> = lines.map(str::to_owned).collect();
+    // The requested restore may have replaced the store without being complete.
+    used.extend(
+        replaced_stores(volume).into_iter().filter(|id| Some(id.as_str()) != recorded.requested),
+    );
+    for (path, old, new) in
+        [(&all_file, all, list(&used)), (&last_file, last, recorded.last.map(str::to_owned))]
+    {
+        if let Some(new) = new.filter(|new| Some(new) != old.as_ref()) {
+            write(path, &new);
+        }
+    }
+    used
+}
+
+/// The text for the ConfigMap and the volume; `None` without IDs.
+pub(crate) fn list(used: &BTreeSet<String>) -> Option<String> {
+    (!used.is_empty()).then(|| Vec::from_iter(used.iter().map(String::as_str)).join("\n"))
+}
+
+/// The IDs in the names `before-ID`, the only trace of earlier restores by releases before 0.19.0.
+fn replaced_stores(volume: &Path) -> Vec<String> {
+    let entries = fs::read_dir(volume).into_iter().flatten().flatten();
+    let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+    let ids = names.filter_map(|name| name.strip_prefix("before-").map(str::to_owned));
+    ids.filter(|id| !id.is_empty()).collect()
+}
+
+/// After a failure, the next read of the ConfigMap tries again.
+fn write(path: &Path, text: &str) {
+    let mut temporary = path.to_path_buf();
+    temporary.as_mut_os_string().push(".tmp");
+    let file =
+        Replacement { path, temporary, contents: text.as_bytes(), access: Access::Masked(0o600) };
+    let _full_volume = files::replace(&[file], |_| ());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LAST: &str = include_str!("../../tests/released/kubernetes/etcd-0.restored");
+    const ALL: &str = include_str!("../../tests/released/kubernetes/etcd-0.restores");
+
+    fn known(volume: &Path, recorded: Recorded<'_>) -> Vec<String> {
+        Vec::from_iter(remember(volume, "etcd-0", recorded))
+    }
+
+    #[test]
+    fn the_markers_are_read_and_written_as_released() {
+        let dir = tempfile::tempdir().unwrap();
+        assert!(known(dir.path(), Recorded::default()).is_empty());
+        for id in ["friday", "monday"] {
+            known(dir.path(), Recorded { last: Some(id), ..Recorded::default() });
+        }
+        let read = |name: &str| fs::read_to_string(dir.path().join(name)).unwrap();
+        assert_eq!([read("etcd-0.restored"), read("etcd-0.restores")], [LAST, ALL]);
+        assert_eq!(known(dir.path(), Recorded::default()), ["friday", "monday"]);
+    }
+
+    #[test]
+    fn the_restores_of_earlier_releases_count_and_one_in_progress_does_not() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("etcd-0.restored"), LAST).unwrap();
+        for name in ["before-friday", "before-today", "restore-withdrawn"] {
+            fs::create_dir(dir.path().join(name)).unwrap();
+        }
+        let recorded = Recorded { requested: Some("today"), ..Recorded::default() };
+        assert_eq!(known(dir.path(), recorded), ["friday", "monday"]);
+    }
+}
