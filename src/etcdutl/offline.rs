@@ -9,6 +9,7 @@ use rustix::process::umask;
 use etcd_base::args::Parsed;
 use etcd_base::types::go_formats::io_error;
 use etcd_command::failure::{ExitKind, Failure};
+use etcd_migration::MigrationError;
 use etcd_migration::carried::Carried;
 use etcd_migration::go::v2::V2Counts;
 use etcd_snapshot::SnapshotError;
@@ -23,10 +24,10 @@ pub fn with_private_umask(
     work(parsed)
 }
 
-/// Converts a backup error into a failure, with Go's wording for operating system errors.
-pub fn backup_failure(error: SnapshotError) -> Failure {
-    let text = match error {
-        SnapshotError::Open { what, path, source } => {
+/// Converts the error of a snapshot or a migration, with Go's wording for operating system errors.
+pub fn backup_failure(error: impl Into<MigrationError>) -> Failure {
+    let text = match error.into() {
+        MigrationError::Snapshot(SnapshotError::Open { what, path, source }) => {
             format!("{what} {}: {}", path.display(), io_error(&source))
         }
         error => error.to_string(),

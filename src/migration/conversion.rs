@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 pub use super::source::Progress;
+use crate::MigrationError;
 use crate::carried::Carried;
 use crate::go::log::GoLog;
 use crate::go::members::GoMembers;
@@ -18,7 +19,6 @@ use crate::v2_pending::{V2Pending, request_bytes};
 use etcd_base::types::identity::Identity;
 use etcd_config as config;
 use etcd_consensus::Member;
-use etcd_snapshot::SnapshotError;
 use etcd_storage::datadir::{
     DEFAULTS_3_3, GoDataDir, Kept, V2_PENDING, check_is_exchangeable, had_defaults_3_3,
 };
@@ -72,7 +72,7 @@ pub struct Converted {
 
 impl Converted {
     /// Puts our store in the place of the Go etcd's, which can no longer start here afterwards.
-    pub fn exchange(self) -> Result<Kept, SnapshotError> {
+    pub fn exchange(self) -> Result<Kept, MigrationError> {
         Ok(self.dir.exchange()?)
     }
 }
@@ -90,7 +90,7 @@ pub fn rehearse(
     copy: Option<ScratchFile>,
     scratch: Option<&Path>,
     stop: &AtomicBool,
-) -> Result<Inspection, SnapshotError> {
+) -> Result<Inspection, MigrationError> {
     let data_dir = &settings.data_dir;
     let wal_dir = settings.wal_dir.as_deref();
     let source = match copy {
@@ -121,7 +121,9 @@ pub fn rehearse(
 }
 
 /// Like [`members`], without the database, so that the member may run.
-pub fn logged_members(settings: &config::Member) -> Result<(Identity, Vec<Member>), SnapshotError> {
+pub fn logged_members(
+    settings: &config::Member,
+) -> Result<(Identity, Vec<Member>), MigrationError> {
     let member = settings.data_dir.join("member");
     let log = GoLog::read(settings.wal_dir.as_ref().unwrap_or(&member.join("wal")), u64::MAX)?;
     let snapshot = GoSnapshot::newest(&member.join("snap"), &log)?;
@@ -133,7 +135,7 @@ pub fn logged_members(settings: &config::Member) -> Result<(Identity, Vec<Member
 pub fn members(
     data_dir: &Path,
     wal_dir: Option<&Path>,
-) -> Result<(Identity, Vec<Member>), SnapshotError> {
+) -> Result<(Identity, Vec<Member>), MigrationError> {
     let source = Source::read(data_dir, wal_dir, &Arc::default())?;
     Ok((source.identity(None)?, source.members.present()))
 }
@@ -147,7 +149,7 @@ pub fn convert(
     is_alone: bool,
     progress: &Arc<Progress>,
     stop: &AtomicBool,
-) -> Result<Converted, SnapshotError> {
+) -> Result<Converted, MigrationError> {
     let source = Source::read(dir.root(), Some(dir.wal()), progress)?;
     let mut plan = Plan::of(&source, settings, is_alone)?;
     let identity = plan.identity;
@@ -197,7 +199,7 @@ impl Plan {
         source: &Source,
         settings: &config::Member,
         is_alone: bool,
-    ) -> Result<Self, SnapshotError> {
+    ) -> Result<Self, MigrationError> {
         let identity = source.identity(None)?;
         let mut v2 = V2Content { is_converted: true, ..v2_of(source)? };
         v2.is_of_3_3 |= !v2.has_version && had_defaults_3_3(&settings.data_dir);
@@ -205,7 +207,7 @@ impl Plan {
         check_space(source, &settings.data_dir)?;
         check_v2(&v2)?;
         if !is_alone && source.is_changing_members() {
-            return Err(SnapshotError::NotConvertible(
+            return Err(MigrationError::NotConvertible(
                 "the log has a membership change that may not be committed: start the Go etcd on \
                  this directory once more, wait until it is healthy, stop it with SIGTERM, and \
                  try again"
@@ -219,7 +221,7 @@ impl Plan {
         let is_served = settings.after_conversion(v2.is_of_3_3).enable_v2;
         let v2_prefix = Some(settings.v2_prefix.clone()).filter(|it| is_served && !it.is_empty());
         if let Some(prefix) = v2_prefix.as_ref().filter(|_| v2.is_reverted) {
-            return Err(SnapshotError::NotConvertible(format!(
+            return Err(MigrationError::NotConvertible(format!(
                 "converting with --experimental-enable-v2v3 would overwrite the v2 keys that \
                  `etcdutl revert` saved in the Go etcd's v2 store with the keys below {prefix}: \
                  remove --experimental-enable-v2v3; the keys below {prefix} remain available as \
@@ -239,7 +241,7 @@ impl Plan {
         source: &Source,
         new: &NewDataDir,
         stop: &AtomicBool,
-    ) -> Result<Filled, SnapshotError> {
+    ) -> Result<Filled, MigrationError> {
         let v2 = if self.proposes_v2() { V2Content::default() } else { self.v2.clone() };
         let extent =
             if self.is_sole { Extent::Whole { v2, thaw: false } } else { Extent::Committed };
@@ -254,12 +256,12 @@ impl Plan {
         })
     }
 
-    fn check_node_sizes(&self) -> Result<(), SnapshotError> {
+    fn check_node_sizes(&self) -> Result<(), MigrationError> {
         let largest =
             self.v2.nodes.iter().map(|(path, node)| (request_bytes(path, node), path)).max();
         match largest.filter(|(bytes, _)| self.proposes_v2() && *bytes > self.max_request_bytes) {
             None => Ok(()),
-            Some((bytes, path)) => Err(SnapshotError::NotConvertible(format!(
+            Some((bytes, path)) => Err(MigrationError::NotConvertible(format!(
                 "the key {path} of API version 2 does not fit in a request: set \
                  --max-request-bytes={bytes} or more on every member"
             ))),
@@ -267,17 +269,17 @@ impl Plan {
     }
 }
 
-fn v2_of(source: &Source) -> Result<V2Content, SnapshotError> {
+fn v2_of(source: &Source) -> Result<V2Content, MigrationError> {
     source.v2().map_err(|error| match error {
-        SnapshotError::V2Incomplete { .. } => refer_to_import(&error),
+        MigrationError::V2Incomplete { .. } => refer_to_import(&error),
         error => error,
     })
 }
 
 /// Refuses v2 nodes that users guard.
-pub fn check_v2(v2: &V2Content) -> Result<V2Summary, SnapshotError> {
+pub fn check_v2(v2: &V2Content) -> Result<V2Summary, MigrationError> {
     if v2.auth.enabled {
-        return Err(SnapshotError::NotConvertible(format!(
+        return Err(MigrationError::NotConvertible(format!(
             "the cluster uses v2 authentication ({}), which etcd in Rust does not support, so \
              after the conversion every client could read and write the v2 keys: to accept that, \
              run `ETCDCTL_API=2 etcdctl auth disable` on the Go etcd",
@@ -288,11 +290,11 @@ pub fn check_v2(v2: &V2Content) -> Result<V2Summary, SnapshotError> {
 }
 
 /// The daemon has no flags that accept a loss, so it refers to those of the tool.
-fn refer_to_import(error: &SnapshotError) -> SnapshotError {
-    SnapshotError::NotConvertible(format!("{error}, given to `etcdutl import`"))
+fn refer_to_import(error: &MigrationError) -> MigrationError {
+    MigrationError::NotConvertible(format!("{error}, given to `etcdutl import`"))
 }
 
-fn check_space(source: &Source, data_dir: &Path) -> Result<(), SnapshotError> {
+fn check_space(source: &Source, data_dir: &Path) -> Result<(), MigrationError> {
     if space(data_dir).takes(needed_bytes(source.contents.bolt().bytes())) {
         return Ok(());
     }
@@ -301,12 +303,12 @@ fn check_space(source: &Source, data_dir: &Path) -> Result<(), SnapshotError> {
 }
 
 /// Refuses unless the disk has room for `needed` bytes.
-pub fn check_room(data_dir: &Path, needed: u64) -> Result<(), SnapshotError> {
+pub fn check_room(data_dir: &Path, needed: u64) -> Result<(), MigrationError> {
     let space = space(data_dir);
     if space.takes(needed) {
         return Ok(());
     }
-    Err(SnapshotError::NotConvertible(format!(
+    Err(MigrationError::NotConvertible(format!(
         "the disk has {} MiB free, and the conversion needs {} MiB in addition to the reserve of \
          up to 256 MiB that a member keeps free: free some space, or move to another disk with \
          `etcdutl import`",
@@ -321,7 +323,7 @@ pub fn space(data_dir: &Path) -> Space {
     space
 }
 
-fn record_bytes(source: &Source) -> Result<u64, SnapshotError> {
+fn record_bytes(source: &Source) -> Result<u64, MigrationError> {
     let sizes = source.contents.records()?.map(|pair| pair.map(|it| it.0.len() + it.1.len()));
     Ok(sizes.sum::<Result<usize, _>>()? as u64)
 }

@@ -11,6 +11,7 @@ use std::sync::atomic::AtomicBool;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::MigrationError;
 use crate::carried::Carried;
 use crate::go::alarms::cleared_after;
 use crate::go::v2::V2Content;
@@ -88,14 +89,18 @@ pub(crate) struct Filled {
 
 /// Fills a new data directory from a Go etcd's, which is only read. Leaves nothing behind on
 /// failure.
-pub fn import(old: Old<'_>, new: NewDataDir, stop: &AtomicBool) -> Result<Imported, SnapshotError> {
+pub fn import(
+    old: Old<'_>,
+    new: NewDataDir,
+    stop: &AtomicBool,
+) -> Result<Imported, MigrationError> {
     let source = Source::read(old.data_dir, old.wal_dir, &Arc::default())?;
     let (v2, dropped) = split_v2(old, source.v2())?;
     let identity = source.identity(old.member)?;
     let members = source.members.present();
     let is_cluster = members.len() > 1;
     if old.member.is_none() && is_cluster {
-        return Err(SnapshotError::NameRequired { members: source.names() });
+        return Err(MigrationError::NameRequired { members: source.names() });
     }
     if !is_cluster {
         source.check_has_no_others()?;
@@ -134,8 +139,8 @@ pub(crate) fn build(
     identity: Identity,
     extent: &Extent,
     stop: &AtomicBool,
-    check: impl FnOnce(&Reader) -> Result<(), SnapshotError>,
-) -> Result<Filled, SnapshotError> {
+    check: impl FnOnce(&Reader) -> Result<(), MigrationError>,
+) -> Result<Filled, MigrationError> {
     let mut origin = source.origin();
     let contents = &source.contents;
     let (metadata, limits) = state_of(source, extent)?;
@@ -181,9 +186,11 @@ pub(crate) fn build(
 }
 
 /// `etcdctl migrate` leaves gaps between revisions, and so does damage.
-fn with_advice(error: SnapshotError) -> SnapshotError {
-    let SnapshotError::State(StateError::Incomplete(why)) = error else { return error };
-    SnapshotError::NotConvertible(format!(
+fn with_advice(error: SnapshotError) -> MigrationError {
+    let SnapshotError::State(StateError::Incomplete(why)) = error else {
+        return error.into();
+    };
+    MigrationError::NotConvertible(format!(
         "{why}: if `etcdctl migrate` has written this database, run `etcdctl compaction REVISION` \
          with the current revision on the Go etcd, and try again; otherwise the database is \
          damaged"
@@ -195,7 +202,7 @@ fn with_advice(error: SnapshotError) -> SnapshotError {
 fn state_of(
     source: &Source,
     extent: &Extent,
-) -> Result<(StateMetadata, Vec<Limit>), SnapshotError> {
+) -> Result<(StateMetadata, Vec<Limit>), MigrationError> {
     let removed = source.members.removed();
     let mut state = StateMetadata { removed, ..metadata(&source.contents, &source.origin())? };
     if source.is_before_3_5()? {
@@ -225,16 +232,16 @@ fn lineage_of(source: &Source, identity: Identity, has_v2: bool) -> Lineage {
 /// Splits the v2 store into the part to import and the part to drop.
 fn split_v2(
     old: Old<'_>,
-    content: Result<V2Content, SnapshotError>,
-) -> Result<(V2Content, V2Content), SnapshotError> {
+    content: Result<V2Content, MigrationError>,
+) -> Result<(V2Content, V2Content), MigrationError> {
     match content {
         Ok(content) if old.drop_v2 => Ok((V2Content::default(), content)),
-        Err(SnapshotError::V2Incomplete { .. }) if old.drop_v2 => Ok(Default::default()),
+        Err(MigrationError::V2Incomplete { .. }) if old.drop_v2 => Ok(Default::default()),
         Ok(content) if content.auth.is_empty() || old.drop_v2_auth => {
             let dropped = V2Content { auth: content.auth, ..V2Content::default() };
             Ok((content, dropped))
         }
-        Ok(content) => Err(SnapshotError::V2Auth(content.auth.to_string())),
+        Ok(content) => Err(MigrationError::V2Auth(content.auth.to_string())),
         Err(error) => Err(error),
     }
 }
@@ -247,7 +254,7 @@ fn append_own_entries(
     v2: &V2Content,
     thaw: bool,
     limits: Vec<Limit>,
-) -> Result<(), SnapshotError> {
+) -> Result<(), MigrationError> {
     let ends = |alarm: &AlarmMember| thaw && alarm.member_id == TAKEOVER;
     // Any alarm would refuse the writes of v2 nodes.
     let mut alarms = reader.alarms().list(AlarmType::None);
@@ -256,7 +263,7 @@ fn append_own_entries(
     v2_writes::write(v2, reader, appender)?;
     alarms.retain(|alarm| !ends(alarm));
     appender.append(alarm_ops(&alarms, AlarmAction::Activate))?;
-    appender.append(limits.into_iter().map(Op::LimitSet).collect())
+    Ok(appender.append(limits.into_iter().map(Op::LimitSet).collect())?)
 }
 
 pub(crate) fn alarm_ops(alarms: &[AlarmMember], action: AlarmAction) -> Vec<Op> {

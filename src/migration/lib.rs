@@ -18,6 +18,7 @@
 
 pub mod carried;
 pub mod conversion;
+mod error;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 pub mod go;
@@ -29,3 +30,5 @@ mod replay;
 pub mod revert;
 mod source;
 pub mod v2_pending;
+
+pub use error::MigrationError;

@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use crate::MigrationError;
 use crate::go::auth::{self, Change, GoAuth};
 use crate::go::entry::{plain_password, request};
 use crate::go::log::Entry;
@@ -40,7 +41,7 @@ pub(crate) struct Translated {
 }
 
 impl Translated {
-    pub(crate) fn of(entry: &Entry) -> Result<Self, SnapshotError> {
+    pub(crate) fn of(entry: &Entry) -> Result<Self, MigrationError> {
         let request = request(entry).map_err(|why| SnapshotError::Unknown {
             what: format!("entry {} of the log cannot be read ({why})", entry.index),
         })?;
@@ -114,7 +115,7 @@ pub(crate) fn skip_applied(entries: &mut [Translated], state: &StateMetadata, co
 }
 
 /// Fails if an entry that stays in the log, where our rules apply, would repeat a range of a role.
-pub(crate) fn check_grants(reader: &Reader, tail: &[Translated]) -> Result<(), SnapshotError> {
+pub(crate) fn check_grants(reader: &Reader, tail: &[Translated]) -> Result<(), MigrationError> {
     let stored = reader.auth();
     let mut roles = BTreeMap::new();
     for entry in tail {
@@ -123,7 +124,7 @@ pub(crate) fn check_grants(reader: &Reader, tail: &[Translated]) -> Result<(), S
         if auth::grant(roles.entry(name).or_insert_with(before), granted) {
             let why = "this possibly uncommitted entry sets a role's permission on a key range for \
                  which the role already has a permission";
-            return Err(SnapshotError::Undecided { index: entry.index, why });
+            return Err(MigrationError::Undecided { index: entry.index, why });
         }
     }
     Ok(())
@@ -135,7 +136,7 @@ pub(crate) fn replay(
     reader: &Reader,
     entries: &[Translated],
     origin: &mut RestorePoint,
-) -> Result<(), SnapshotError> {
+) -> Result<(), MigrationError> {
     // An entry that needs a check begins a batch, so that the state is current for it.
     let runs = entries.chunk_by(|_, next| next.lenient_check().is_none() && next.grant().is_none());
     for batch in runs.flat_map(|run| run.chunks(BATCH_ENTRIES)) {
@@ -146,7 +147,7 @@ pub(crate) fn replay(
         {
             let why = "the user's permissions are sufficient for the request only in etcd 3.5.27 and \
                  earlier";
-            return Err(SnapshotError::Undecided { index: first.index, why });
+            return Err(MigrationError::Undecided { index: first.index, why });
         }
         let role = batch.first().and_then(|first| first.role_with_repeated_range(reader));
         let is_stored = role.map(|role| machine.import_role(role)).transpose()?.is_some();
@@ -161,7 +162,7 @@ pub(crate) fn replay(
             let mut results = outcomes.into_iter().flatten().map(|outcome| outcome.result);
             if results.any(|result| matches!(result, Err(ApplyError::PrefixQuota))) {
                 let why = "the request exceeds a stored limit, which the Go etcd does not enforce";
-                return Err(SnapshotError::Undecided { index: entry.index, why });
+                return Err(MigrationError::Undecided { index: entry.index, why });
             }
         }
     }
@@ -186,7 +187,7 @@ pub(crate) fn rehearse(
     scratch: &Path,
     cipher: Option<&Cipher>,
     stop: &AtomicBool,
-) -> Result<(), SnapshotError> {
+) -> Result<(), MigrationError> {
     DirBuilder::new().mode(0o700).create(scratch).map_err(SnapshotError::io("create", scratch))?;
     let mut run = || {
         fill(&open_at(scratch, cipher.cloned())?, contents, metadata, stop)?;
@@ -197,5 +198,5 @@ pub(crate) fn rehearse(
     };
     let outcome = run();
     let removed = fs::remove_dir_all(scratch).map_err(SnapshotError::io("remove", scratch));
-    outcome.and(removed)
+    outcome.and(removed.map_err(MigrationError::from))
 }

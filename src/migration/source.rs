@@ -1,11 +1,13 @@
 //! A stopped member of the Go etcd, read and checked: its database, log, members and v2 store.
 
+use std::fmt;
 use std::fs::File;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::MigrationError;
 use crate::go::directory::lock;
 use crate::go::log::{Entry, GoLog};
 use crate::go::members::GoMembers;
@@ -16,8 +18,8 @@ use etcd_base::types::ids::MemberId;
 use etcd_base::types::origin::Origin;
 use etcd_consensus::{Member, RestorePoint};
 use etcd_snapshot::contents::{Contents, database};
+use etcd_snapshot::known_schema;
 use etcd_snapshot::schema::TAKEOVER;
-use etcd_snapshot::{SnapshotError, known_schema};
 use etcd_storage::read_at::ReadAt;
 
 /// How much of a database has been read, for another thread to report.
@@ -65,7 +67,7 @@ impl Source {
         data_dir: &Path,
         wal_dir: Option<&Path>,
         progress: &Arc<Progress>,
-    ) -> Result<Self, SnapshotError> {
+    ) -> Result<Self, MigrationError> {
         let file = Counted(lock(&database(data_dir))?, Arc::clone(progress));
         let source = Self::with_database(file, data_dir, wal_dir)?;
         progress.total.store(source.contents.bolt().bytes(), Ordering::Relaxed);
@@ -77,7 +79,7 @@ impl Source {
         file: impl ReadAt,
         data_dir: &Path,
         wal_dir: Option<&Path>,
-    ) -> Result<Self, SnapshotError> {
+    ) -> Result<Self, MigrationError> {
         let path = database(data_dir);
         let contents = Contents::read(file, &path, false)?;
         contents.check_is_etcds(&path).map_err(|error| of_backup(&error))?;
@@ -93,7 +95,7 @@ impl Source {
         let later = log.entries.range(applied_id.1 + 1..).count() as u64;
         let newest = log.entries.keys().next_back().map_or(0, |index| *index).max(applied_id.1);
         let gap =
-            SnapshotError::LogGap { data_dir: data_dir.to_path_buf(), applied, last: log.last.1 };
+            MigrationError::LogGap { data_dir: data_dir.to_path_buf(), applied, last: log.last.1 };
         if newest != applied_id.1 + later || log.marks.iter().any(|(_, index)| *index > applied) {
             return Err(gap);
         }
@@ -112,13 +114,13 @@ impl Source {
     }
 
     /// Whether the database is of a release before 3.5, which stores no term.
-    pub(crate) fn is_before_3_5(&self) -> Result<bool, SnapshotError> {
+    pub(crate) fn is_before_3_5(&self) -> Result<bool, MigrationError> {
         Ok(self.contents.applied()?.0 == 0)
     }
 
     /// Refuses to count this member as the only one while another source that the Go etcd trusts
     /// lists more: Raft's own voters, and from 3.6 on the database.
-    pub(crate) fn check_has_no_others(&self) -> Result<(), SnapshotError> {
+    pub(crate) fn check_has_no_others(&self) -> Result<(), MigrationError> {
         let voters = self.snapshot.iter().flat_map(|snapshot| &snapshot.voters);
         let mut listed: Vec<MemberId> = voters.copied().map(MemberId).collect();
         if self.contents.storage_version()?.is_some() {
@@ -127,7 +129,7 @@ impl Source {
         let removed = self.members.removed();
         match listed.iter().find(|id| **id != self.log.member && !removed.contains(id)) {
             None => Ok(()),
-            Some(other) => Err(SnapshotError::NotConvertible(format!(
+            Some(other) => Err(MigrationError::NotConvertible(format!(
                 "the files in the data directory disagree on whether {other} is a member: if this \
                  member is the only one, start it once with --force-new-cluster; otherwise remove \
                  it from its cluster, and add it again with an empty data directory"
@@ -135,7 +137,7 @@ impl Source {
         }
     }
 
-    pub(crate) fn v2(&self) -> Result<V2Content, SnapshotError> {
+    pub(crate) fn v2(&self) -> Result<V2Content, MigrationError> {
         V2Content::of(self.snapshot.as_ref(), &self.log, &self.members)
     }
 
@@ -147,7 +149,7 @@ impl Source {
 
     /// The origin of a store that is built from this one. No single place has all the members that
     /// have served: that depends on the release, and on when the last `.snap` file was written.
-    pub(crate) fn converted_origin(&self) -> Result<Origin, SnapshotError> {
+    pub(crate) fn converted_origin(&self) -> Result<Origin, MigrationError> {
         let mut served = self.members.published(&self.log);
         served.extend(self.contents.published_members()?);
         served.extend([self.log.member, MemberId(self.log.state.vote)]);
@@ -172,20 +174,20 @@ impl Source {
     }
 
     /// Whether the alarm of `etcdctl freeze` is on after the last entry of the log.
-    pub(crate) fn is_frozen(&self) -> Result<bool, SnapshotError> {
+    pub(crate) fn is_frozen(&self) -> Result<bool, MigrationError> {
         let stored = self.contents.alarms()?.iter().any(|(member, _)| *member == TAKEOVER);
         Ok(self.later().into_iter().rev().find_map(super::go::entry::freezes).unwrap_or(stored))
     }
 
     /// The IDs of the member with the name or ID `wanted`; by default those of the directory's own.
-    pub(crate) fn identity(&self, wanted: Option<&str>) -> Result<Identity, SnapshotError> {
+    pub(crate) fn identity(&self, wanted: Option<&str>) -> Result<Identity, MigrationError> {
         let is_wanted = |member: &Member| match wanted {
             Some(wanted) => member.name == wanted || member.id.to_string() == wanted,
             None => member.id == self.log.member,
         };
         let Some(member) = self.members.present().into_iter().find(is_wanted) else {
             let name = wanted.map_or_else(|| self.log.member.to_string(), str::to_owned);
-            let error = SnapshotError::UnknownMember { wanted: name, members: self.names() };
+            let error = MigrationError::UnknownMember { wanted: name, members: self.names() };
             return Err(if wanted.is_none() { of_backup(&error) } else { error });
         };
         Ok(Identity { member: member.id, cluster: self.log.cluster })
@@ -199,8 +201,8 @@ impl Source {
 }
 
 /// A copy by the Go etcd's `backup` lacks its member, and may lack buckets, until its first start.
-fn of_backup(error: &SnapshotError) -> SnapshotError {
-    SnapshotError::NotConvertible(format!(
+fn of_backup(error: &impl fmt::Display) -> MigrationError {
+    MigrationError::NotConvertible(format!(
         "{error}; if `etcdctl backup` or `etcdutl backup` created this directory, start the Go \
          etcd on it once with --force-new-cluster, stop it, and try again; if the cluster is still \
          running, remove this member from the cluster instead, and add it again with an empty data \

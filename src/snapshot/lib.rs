@@ -54,9 +54,7 @@ pub use attachments::Attachments;
 pub use error::SnapshotError;
 
 /// Runs disk-bound work on tokio's blocking pool, so that connections keep being served.
-pub async fn blocking<R: Send + 'static>(
-    work: impl FnOnce() -> Result<R, SnapshotError> + Send + 'static,
-) -> Result<R, SnapshotError> {
+pub async fn blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> R {
     match tokio::task::spawn_blocking(work).await {
         Ok(done) => done,
         // The task is never cancelled, so the error is a panic; propagate it.

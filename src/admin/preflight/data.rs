@@ -16,9 +16,9 @@ use etcd_base::types::phrase::Phrase;
 use etcd_cluster::startup::Inquiry;
 use etcd_config::Loaded;
 use etcd_lifecycle::Contents;
+use etcd_migration::MigrationError;
 use etcd_migration::conversion::{self, Inspection, V2Summary};
 use etcd_migration::go::v2::V2Counts;
-use etcd_snapshot::SnapshotError;
 use etcd_snapshot::contents::database;
 use etcd_storage::datadir::inspect;
 
@@ -88,7 +88,7 @@ pub(super) fn check(
     };
     let mut findings = Findings { data_bytes: file_bytes, ..Findings::default() };
     let inspected = match rehearse(None) {
-        Err(SnapshotError::Running { .. }) => {
+        Err(MigrationError::Running { .. }) => {
             runtime.block_on(running::check_stays_closed(config, report));
             let client =
                 runtime.block_on(running::read_status(config, access, &mut findings, report));

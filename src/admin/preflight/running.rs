@@ -14,6 +14,7 @@ use etcd_base::types::etcd_error::EtcdError;
 use etcd_base::types::url::Url;
 use etcd_base::types::version::Minor;
 use etcd_config::{Config, Launch, Tls};
+use etcd_migration::MigrationError;
 use etcd_migration::conversion::{self, Inspection};
 use etcd_migration::go::v2::V2Content;
 use etcd_net::client::{Client, Options};
@@ -153,20 +154,22 @@ pub(super) async fn copy(
 /// Repeats `attempt` while it fails in a way that the member's writes explain. They do not explain
 /// an error that is the same each time.
 pub(super) fn rehearse(
-    attempt: impl Fn() -> Result<Option<Inspection>, SnapshotError>,
+    attempt: impl Fn() -> Result<Option<Inspection>, MigrationError>,
     report: &mut Report,
-) -> Result<Option<Inspection>, SnapshotError> {
+) -> Result<Option<Inspection>, MigrationError> {
     let mut errors: Vec<String> = Vec::new();
     for left in (0..ATTEMPTS).rev() {
         match attempt() {
             Ok(None) => {}
-            Err(error @ (SnapshotError::LogGap { .. } | SnapshotError::Undecided { .. })) => {
+            Err(error @ (MigrationError::LogGap { .. } | MigrationError::Undecided { .. })) => {
                 errors.push(error.to_string());
                 if errors.len() == ATTEMPTS && errors.iter().all(|it| Some(it) == errors.first()) {
                     return Err(error);
                 }
             }
-            Err(SnapshotError::Log { .. } | SnapshotError::Open { .. }) if left > 0 => {}
+            Err(
+                MigrationError::Log { .. } | MigrationError::Snapshot(SnapshotError::Open { .. }),
+            ) if left > 0 => {}
             outcome => return outcome,
         }
     }

@@ -317,7 +317,7 @@ impl<'a> Metadata<'a> {
         let (auth, v2_trimmed, omits_keys) = blocking(move || {
             let path = Path::new("the snapshot");
             let contents = Contents::read(file, path, false)?;
-            Ok((
+            Ok::<_, SnapshotError>((
                 auth_of(&contents)?,
                 contents.v2_trimmed()?,
                 contents.check_is_etcds(path).is_err(),

@@ -227,7 +227,11 @@ impl Snapshots<'_> {
         let header = within(cluster.header()).await?;
         let (revision, auth, v2_trimmed) = blocking(move || {
             let contents = Contents::read(copy, Path::new("the snapshot"), false)?;
-            Ok((contents.revision()?, auth_of(&contents)?, contents.v2_trimmed()?))
+            Ok::<_, SnapshotError>((
+                contents.revision()?,
+                auth_of(&contents)?,
+                contents.v2_trimmed()?,
+            ))
         })
         .await?;
         if !timeline.accepts(&header, sent) || revision < timeline.start {

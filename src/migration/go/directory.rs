@@ -10,6 +10,7 @@ use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 
 use super::log::GoLog;
+use crate::MigrationError;
 use etcd_base::files;
 use etcd_base::types::ids::{ClusterId, MemberId};
 use etcd_snapshot::SnapshotError;
@@ -34,7 +35,7 @@ pub struct LogEnd<'a> {
 /// write. The result does not depend on the input order.
 pub fn rank<'a>(
     directories: &[(&'a Path, Option<&'a Path>)],
-) -> Result<Vec<LogEnd<'a>>, SnapshotError> {
+) -> Result<Vec<LogEnd<'a>>, MigrationError> {
     let mut ends: Vec<LogEnd<'a>> = Vec::new();
     for &(data_dir, wal_dir) in directories {
         let _held = lock(&database(data_dir))?;
@@ -44,7 +45,7 @@ pub fn rank<'a>(
             let name = |path: &Path, cluster| format!("{} (cluster {cluster})", path.display());
             let one = name(other.data_dir, other.cluster);
             let other = name(data_dir, cluster);
-            return Err(SnapshotError::DifferentClusters { one, other });
+            return Err(MigrationError::DifferentClusters { one, other });
         }
         ends.push(LogEnd { data_dir, wal_dir, member, term, index, cluster });
     }
@@ -53,16 +54,16 @@ pub fn rank<'a>(
 }
 
 /// Takes a shared `flock` on the Go etcd's database, which fails while its server runs.
-pub fn lock(path: &Path) -> Result<File, SnapshotError> {
+pub fn lock(path: &Path) -> Result<File, MigrationError> {
     let open = SnapshotError::io("open", path);
     let file = files::open(path).map_err(open)?;
     match flock_with_timeout(&file, FlockOperation::NonBlockingLockShared) {
         Ok(()) => Ok(file),
         Err(Errno::WOULDBLOCK) => {
             let inode = file.metadata().map_err(open)?.ino();
-            Err(SnapshotError::Running { path: path.to_path_buf(), process: holder(inode) })
+            Err(MigrationError::Running { path: path.to_path_buf(), process: holder(inode) })
         }
-        Err(error) => Err(open(error.into())),
+        Err(error) => Err(open(error.into()).into()),
     }
 }
 

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::entry::{alarm_change, v2_request};
+use crate::MigrationError;
 use etcd_base::files;
 use etcd_base::types::ids::{ClusterId, MemberId};
 use etcd_snapshot::SnapshotError;
@@ -124,13 +125,13 @@ pub(crate) struct GoLog {
 impl GoLog {
     /// Reads all segments in a directory. Entries up to `applied` are dropped, except changes of
     /// members and alarms, and v2 writes. Tolerates a torn last write.
-    pub(crate) fn read(folder: &Path, applied: u64) -> Result<Self, SnapshotError> {
+    pub(crate) fn read(folder: &Path, applied: u64) -> Result<Self, MigrationError> {
         let mut log = Self::default();
         let segments = segments(folder)?;
         if segments.is_empty() {
             let path = folder.to_path_buf();
             let source = std::io::ErrorKind::NotFound.into();
-            return Err(SnapshotError::Open { what: "find a log in", path, source });
+            return Err(SnapshotError::Open { what: "find a log in", path, source }.into());
         }
         let mut crc = 0;
         let newest = segments.len() - 1;
@@ -142,7 +143,7 @@ impl GoLog {
             loop {
                 let at = frames.at;
                 let damaged =
-                    |why: &str| SnapshotError::Log { path: path.clone(), at, why: why.to_owned() };
+                    |why: &str| MigrationError::Log { path: path.clone(), at, why: why.to_owned() };
                 let record = match frames.next().map_err(failed)? {
                     Frame::End => break,
                     // A record cut off by a power loss was never acknowledged.
@@ -238,7 +239,7 @@ impl GoLog {
 }
 
 /// The WAL's segment files, oldest first.
-fn segments(folder: &Path) -> Result<Vec<PathBuf>, SnapshotError> {
+fn segments(folder: &Path) -> Result<Vec<PathBuf>, MigrationError> {
     let failed = SnapshotError::io("open", folder);
     let mut segments = Vec::new();
     for entry in fs::read_dir(folder).map_err(failed)? {

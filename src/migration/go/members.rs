@@ -11,6 +11,7 @@ use serde_json::Value;
 use super::entry::v2_request;
 use super::log::{Entry, GoLog};
 use super::snapshot::GoSnapshot;
+use crate::MigrationError;
 use etcd_base::types::go_formats::nil_as_empty;
 use etcd_base::types::ids::MemberId;
 use etcd_consensus::Member;
@@ -76,7 +77,7 @@ impl GoMembers {
         log: &GoLog,
         rows: Vec<Member>,
         removed: &[MemberId],
-    ) -> Result<Self, SnapshotError> {
+    ) -> Result<Self, MigrationError> {
         let removed: BTreeSet<u64> = removed.iter().map(|id| id.0).collect();
         let mut members = match snapshot {
             Some(GoSnapshot { path, tree, .. }) => {

@@ -8,6 +8,7 @@ use prost::Message;
 use serde_json::Value;
 
 use super::log::GoLog;
+use crate::MigrationError;
 use etcd_base::files;
 use etcd_snapshot::SnapshotError;
 
@@ -58,7 +59,7 @@ pub(crate) struct GoSnapshot {
 impl GoSnapshot {
     /// Reads the newest `.snap` file in `folder` for which the WAL has a snapshot record. Like the
     /// Go etcd, it passes over a damaged one if the WAL reaches back to an older one, or to entry 1.
-    pub(crate) fn newest(folder: &Path, log: &GoLog) -> Result<Option<Self>, SnapshotError> {
+    pub(crate) fn newest(folder: &Path, log: &GoLog) -> Result<Option<Self>, MigrationError> {
         let mut marks = log.marks.clone();
         marks.sort_unstable();
         let mut newest = None;
@@ -69,7 +70,9 @@ impl GoSnapshot {
                 Ok(bytes) => bytes,
                 // The WAL can have a snapshot record whose file was never written.
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
-                Err(source) => return Err(SnapshotError::Open { what: "read", path, source }),
+                Err(source) => {
+                    return Err(SnapshotError::Open { what: "read", path, source }.into());
+                }
             };
             match decode(&bytes) {
                 Ok(tree) => {
@@ -81,7 +84,7 @@ impl GoSnapshot {
                     });
                     break;
                 }
-                Err(why) => damage = damage.or(Some(SnapshotError::File { path, why })),
+                Err(why) => damage = damage.or(Some(SnapshotError::File { path, why }.into())),
             }
         }
         let next = newest.as_ref().map_or(0, |snapshot| snapshot.index).saturating_add(1);

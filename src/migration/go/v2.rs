@@ -15,6 +15,7 @@ use super::log::GoLog;
 use super::members::GoMembers;
 use super::snapshot::GoSnapshot;
 use super::v2_tree::V2Tree;
+use crate::MigrationError;
 use etcd_snapshot::SnapshotError;
 
 /// A key or a directory of the v2 store.
@@ -102,7 +103,7 @@ pub struct V2Content {
 
 impl V2Content {
     /// Reads the v2 store from a Go etcd member's data directory.
-    pub fn read(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, SnapshotError> {
+    pub fn read(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Self, MigrationError> {
         let member = data_dir.join("member");
         let log = GoLog::read(wal_dir.unwrap_or(&member.join("wal")), u64::MAX)?;
         let snapshot = GoSnapshot::newest(&member.join("snap"), &log)?;
@@ -115,10 +116,10 @@ impl V2Content {
         snapshot: Option<&GoSnapshot>,
         log: &GoLog,
         members: &GoMembers,
-    ) -> Result<Self, SnapshotError> {
+    ) -> Result<Self, MigrationError> {
         let first = snapshot.map_or(0, |snapshot| snapshot.index).saturating_add(1);
         if log.complete_from > first {
-            return Err(SnapshotError::V2Incomplete { first, last: log.complete_from - 1 });
+            return Err(MigrationError::V2Incomplete { first, last: log.complete_from - 1 });
         }
         let mut tree = match snapshot {
             Some(GoSnapshot { path, tree, .. }) => V2Tree::parse(tree)

@@ -3,10 +3,10 @@
 
 use super::v2::{V2Content, V2Node};
 use super::v2_writes::{below, to_text};
-use etcd_snapshot::SnapshotError;
+use crate::MigrationError;
 use etcd_state::Reader;
 
-pub(crate) fn read(reader: &Reader, prefix: &str) -> Result<V2Content, SnapshotError> {
+pub(crate) fn read(reader: &Reader, prefix: &str) -> Result<V2Content, MigrationError> {
     // An index of that store is a revision less one.
     let mut content =
         V2Content { index: reader.revision() - 1, is_used: true, ..V2Content::default() };

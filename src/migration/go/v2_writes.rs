@@ -7,6 +7,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::v2::{V2Content, V2Node};
+use crate::MigrationError;
 use etcd_base::types::range::{KeyRange, V2_PREFIX, prefix_end};
 use etcd_proto::etcdserverpb::request_op::Request;
 use etcd_proto::etcdserverpb::{
@@ -14,7 +15,6 @@ use etcd_proto::etcdserverpb::{
 };
 use etcd_proto::internal::request::Op;
 use etcd_proto::mvccpb::KeyValue;
-use etcd_snapshot::SnapshotError;
 use etcd_snapshot::appender::Appender;
 use etcd_state::Reader;
 use etcd_state::lease::Lease;
@@ -23,10 +23,13 @@ use etcd_state::v2::{NUMBERING_KEY, Numbering, Record, imported_lease};
 const NODES_PER_REVISION: usize = 1000;
 
 /// Fails if v3 keys already exist under the prefix for v2 nodes.
-pub(crate) fn check_no_conflict(content: &V2Content, reader: &Reader) -> Result<(), SnapshotError> {
+pub(crate) fn check_no_conflict(
+    content: &V2Content,
+    reader: &Reader,
+) -> Result<(), MigrationError> {
     match reader.count(&KeyRange::prefix(V2_PREFIX.into())) {
         count if count > 0 && content.is_used && !content.is_reverted => {
-            Err(SnapshotError::V2Conflict { count })
+            Err(MigrationError::V2Conflict { count })
         }
         _ => Ok(()),
     }
@@ -38,7 +41,7 @@ pub(crate) fn write(
     content: &V2Content,
     reader: &Reader,
     appender: &mut Appender<'_>,
-) -> Result<Vec<Lease>, SnapshotError> {
+) -> Result<Vec<Lease>, MigrationError> {
     check_no_conflict(content, reader)?;
     let mut leases = Vec::new();
     if !content.is_used {
@@ -114,7 +117,7 @@ pub(crate) fn below(prefix: &[u8]) -> RangeRequest {
 }
 
 /// A key as it is now; its revisions are zero if it does not exist.
-pub(crate) fn current(reader: &Reader, key: &'static str) -> Result<KeyValue, SnapshotError> {
+pub(crate) fn current(reader: &Reader, key: &'static str) -> Result<KeyValue, MigrationError> {
     let request = RangeRequest { key: key.into(), ..RangeRequest::default() };
     let missing = || KeyValue { key: key.into(), ..KeyValue::default() };
     Ok(reader.range(&request)?.kvs.pop().unwrap_or_else(missing))

@@ -2,12 +2,15 @@
 
 use std::io;
 
+use crate::MigrationError;
 use etcd_snapshot::SnapshotError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum FollowError {
     #[error(transparent)]
-    Backup(#[from] SnapshotError),
+    Snapshot(#[from] SnapshotError),
+    #[error(transparent)]
+    Migration(MigrationError),
     #[error(
         "cannot read API version 2 of the old cluster: {0}; specify the members' HTTP URLs with \
          --v2-endpoints, or skip the v2 keys with --drop-v2"
@@ -51,4 +54,13 @@ pub enum FollowError {
         "revision {revision} differs between the new data directory and the old cluster: {why}"
     )]
     Differs { revision: i64, why: String },
+}
+
+impl From<MigrationError> for FollowError {
+    fn from(error: MigrationError) -> Self {
+        match error {
+            MigrationError::Snapshot(error) => Self::Snapshot(error),
+            error => Self::Migration(error),
+        }
+    }
 }

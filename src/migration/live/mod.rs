@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 
 use super::carried::Carried;
 use super::go::v2::{V2Auth, V2Content, V2Counts};
+use crate::MigrationError;
 use comparison::Comparison;
 use etcd_base::types::identity::Identity;
 use etcd_base::types::ids::ClusterId;
@@ -257,7 +258,7 @@ impl<T: FnMut(Step)> Follower<'_, T> {
             }
             let responses = self.spool.take(BATCH_BYTES).map_err(FollowError::Spool)?;
             if !responses.is_empty() {
-                replay = blocking(move || Ok(replay.write(responses).map(|()| replay))).await??;
+                replay = blocking(move || replay.write(responses).map(|()| replay)).await?;
                 continue;
             }
             if !is_compared {
@@ -327,7 +328,7 @@ impl<T: FnMut(Step)> Follower<'_, T> {
         users: Users,
         Remainder { v2, compacted, leases, term, index }: Remainder,
         Founding { identity, members }: Founding,
-    ) -> Result<Followed, SnapshotError> {
+    ) -> Result<Followed, MigrationError> {
         let Users { users, roles, enabled, revision: auth_revision, limits, .. } = users;
         let revision = replay.revision();
         let origin = RestorePoint::after(index, members);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::FollowError;
+use crate::MigrationError;
 use crate::go::v2::V2Content;
 use crate::go::v2_writes;
 use etcd_base::types::ids::LeaseId;
@@ -146,12 +147,12 @@ impl Replay {
     }
 
     /// Fails if existing v3 keys would conflict with the v2 nodes that [`Self::write_v2`] adds.
-    pub(super) fn check_v2(&self, content: &V2Content) -> Result<(), SnapshotError> {
+    pub(super) fn check_v2(&self, content: &V2Content) -> Result<(), MigrationError> {
         v2_writes::check_no_conflict(content, &self.reader)
     }
 
     /// Writes the old cluster's v2 nodes into the new state, and returns their leases.
-    pub(super) fn write_v2(&mut self, content: &V2Content) -> Result<Vec<Lease>, SnapshotError> {
+    pub(super) fn write_v2(&mut self, content: &V2Content) -> Result<Vec<Lease>, MigrationError> {
         let mut last = RestorePoint { term: 1, position: self.next - 1, members: Vec::new() };
         let mut appender = Appender { machine: &mut self.machine, last: &mut last };
         let leases = v2_writes::write(content, &self.reader, &mut appender)?;

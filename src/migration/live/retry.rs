@@ -78,7 +78,7 @@ impl<'a> Retry<'a> {
     }
 
     fn passes(&self, error: &FollowError) -> bool {
-        let FollowError::Backup(
+        let FollowError::Snapshot(
             SnapshotError::Rpc { status, .. }
             | SnapshotError::Download(DownloadError::Call(status)),
         ) = error

@@ -74,9 +74,9 @@ impl Announcement {
     pub(super) async fn publish(&self, retry: &Retry<'_>) -> Result<(), FollowError> {
         match retry.run(async || self.renew(&retry.old.client).await).await {
             // The cluster is frozen already.
-            Err(FollowError::Backup(SnapshotError::Rpc { status, .. }))
+            Err(FollowError::Snapshot(SnapshotError::Rpc { status, .. }))
                 if status.code() == Code::DataLoss => {}
-            Err(error @ FollowError::Backup(SnapshotError::Rpc { .. })) => {
+            Err(error @ FollowError::Snapshot(SnapshotError::Rpc { .. })) => {
                 (retry.warn)(&format!(
                     "{error}; `etcdctl freeze` will not be able to detect that this migration is \
                      running"

@@ -8,6 +8,7 @@ use serde::Deserialize;
 
 use super::FollowError;
 use super::v2_api::{V2Api, failed, unavailable};
+use crate::MigrationError;
 use crate::go::v2::{V2Auth, V2Content, V2Node, parse_expiry};
 use etcd_base::types::go_formats::nil_as_empty;
 use etcd_net::client::{Client, v2};
@@ -106,7 +107,7 @@ impl<'a> V2Reader<'a> {
         }
         let found = V2Api::find(&self.options.members).await.map_err(|error| match error {
             // An endpoint that has never responded is more likely wrong than down.
-            FollowError::Backup(SnapshotError::Rpc { status, .. }) if !self.was_served => {
+            FollowError::Snapshot(SnapshotError::Rpc { status, .. }) if !self.was_served => {
                 FollowError::V2Request(status.message().to_owned())
             }
             error => error,
@@ -133,7 +134,7 @@ impl<'a> V2Reader<'a> {
             enabled: api.credentials.is_some(),
         };
         if !auth.is_empty() && !self.options.drop_auth {
-            return Err(SnapshotError::V2Auth(auth.to_string()).into());
+            return Err(MigrationError::V2Auth(auth.to_string()).into());
         }
         let mut nodes = BTreeMap::new();
         let index = list(api, "/", &mut nodes).await?;

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use crate::MigrationError;
 use etcd_base::types::byte_size::byte_size;
 use etcd_base::types::identity::IdentityError;
 use etcd_base::types::ids::MemberId;
@@ -48,7 +49,9 @@ pub enum RevertError {
     )]
     NoIndex(u64),
     #[error(transparent)]
-    Backup(#[from] SnapshotError),
+    Snapshot(#[from] SnapshotError),
+    #[error(transparent)]
+    Migration(MigrationError),
     #[error(transparent)]
     Consensus(#[from] ConsensusError),
     #[error(transparent)]
@@ -66,6 +69,15 @@ impl From<ExportError> for RevertError {
         match error {
             ExportError::Unwanted => SnapshotError::Interrupted.into(),
             error => Self::Export(error),
+        }
+    }
+}
+
+impl From<MigrationError> for RevertError {
+    fn from(error: MigrationError) -> Self {
+        match error {
+            MigrationError::Snapshot(error) => Self::Snapshot(error),
+            error => Self::Migration(error),
         }
     }
 }

@@ -23,6 +23,7 @@ use self::store_copy::{StoreCopy, require_space};
 use self::v2::GoV2;
 use super::go::v2::V2Content;
 use super::v2_pending::V2Pending;
+use crate::MigrationError;
 use etcd_base::files::Reading;
 use etcd_base::types::byte_size::byte_size;
 use etcd_base::types::identity::Identity;
@@ -80,7 +81,7 @@ fn write(
     if pending.map_or(Ok(false), |pending| pending.is_needed(&copy.reader))? {
         return Err(RevertError::NeverServed);
     }
-    let v2_of = |reader: &Reader| -> Result<V2Content, SnapshotError> {
+    let v2_of = |reader: &Reader| -> Result<V2Content, MigrationError> {
         let is_kept = keep_v2.unwrap_or(v2::is_converted(reader)?);
         if is_kept { v2::content(reader) } else { Ok(V2Content::default()) }
     };

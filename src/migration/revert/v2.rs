@@ -8,6 +8,7 @@ use prost::Message;
 use prost::encoding::message;
 
 use super::RevertError;
+use crate::MigrationError;
 use crate::go::entry::V2Request;
 use crate::go::v2::{V2Content, V2Node};
 use crate::go::v2_tree::{REVERTED, V2Tree};
@@ -15,18 +16,17 @@ use crate::go::v2_writes::{below, current};
 use etcd_base::types::range::V2_PREFIX;
 use etcd_proto::etcdserverpb::request_op::Request;
 use etcd_proto::internal::request::Op;
-use etcd_snapshot::SnapshotError;
 use etcd_state::v2::{NUMBERING_KEY, Numbering, Record};
 use etcd_state::{Reader, Response};
 
 /// Whether the nodes go back unless a flag decides. Releases before 0.11.0 give none back, and all
 /// members must do the same.
-pub(super) fn is_converted(reader: &Reader) -> Result<bool, SnapshotError> {
+pub(super) fn is_converted(reader: &Reader) -> Result<bool, MigrationError> {
     Ok(Numbering::decode(current(reader, NUMBERING_KEY)?.value).is_ok_and(|it| it.is_converted))
 }
 
 /// The nodes that our v2 API shows. A store that has none, and has imported none, has the index zero.
-pub(super) fn content(reader: &Reader) -> Result<V2Content, SnapshotError> {
+pub(super) fn content(reader: &Reader) -> Result<V2Content, MigrationError> {
     let stored = current(reader, NUMBERING_KEY)?;
     let numbering = Numbering::decode(stored.value).unwrap_or_default();
     let mut content = V2Content::default();

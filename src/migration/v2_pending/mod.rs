@@ -23,6 +23,7 @@ use super::go::snapshot::Checked;
 use super::go::v2::{V2Content, V2Node};
 use super::go::v2_in_v3;
 use super::go::v2_writes::current;
+use crate::MigrationError;
 use etcd_base::files;
 use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
 use etcd_base::types::identity::Identity;
@@ -80,7 +81,7 @@ impl V2Pending {
         Checked { crc: crc32c::crc32c(&data), data: data.into() }.encode_to_vec()
     }
 
-    pub fn read(data_dir: &Path) -> Result<Option<Self>, SnapshotError> {
+    pub fn read(data_dir: &Path) -> Result<Option<Self>, MigrationError> {
         let path = path(data_dir);
         let bytes = match files::read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -94,7 +95,7 @@ impl V2Pending {
             "the file's checksum is wrong; delete the file once the other members are serving \
              clients"
                 .to_owned();
-        pending.map(Some).ok_or(SnapshotError::File { path, why })
+        Ok(Some(pending.ok_or(SnapshotError::File { path, why })?))
     }
 
     pub fn log_end(&self, identity: Identity) -> GoLogEnd {
@@ -102,7 +103,7 @@ impl V2Pending {
     }
 
     /// Whether this member has nodes, and `reader` lacks those of the cluster.
-    pub(super) fn is_needed(&self, reader: &Reader) -> Result<bool, SnapshotError> {
+    pub(super) fn is_needed(&self, reader: &Reader) -> Result<bool, MigrationError> {
         Ok(self.is_used && current(reader, NUMBERING_KEY)?.mod_revision <= self.revision)
     }
 
@@ -115,7 +116,7 @@ impl V2Pending {
         identity: Identity,
         node: &Node,
         reader: &Reader,
-    ) -> Result<(), SnapshotError> {
+    ) -> Result<(), MigrationError> {
         if let Some(prefix) = &self.prefix {
             let content = v2_in_v3::read(reader, prefix)?;
             self.nodes = content.nodes;
@@ -172,7 +173,7 @@ impl V2Pending {
         let path = path(&config.member.data_dir);
         let removed =
             std::fs::remove_file(&path).and_then(|()| files::sync_dir(files::parent(&path)));
-        removed.map_err(SnapshotError::io("remove", &path))
+        Ok(removed.map_err(SnapshotError::io("remove", &path))?)
     }
 }
 

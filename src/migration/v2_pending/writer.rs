@@ -5,6 +5,7 @@ use futures::future::{join, join_all};
 use tokio::time::sleep;
 
 use super::{PAUSE, V2Pending};
+use crate::MigrationError;
 use crate::go::v2::V2Node;
 use crate::go::v2_writes::{self, current, to_text};
 use crate::import::alarm_ops;
@@ -51,7 +52,7 @@ impl<'a> Writer<'a> {
         pending: &V2Pending,
         claim: KeyValue,
         numbering: &KeyValue,
-    ) -> Result<bool, SnapshotError> {
+    ) -> Result<bool, MigrationError> {
         self.claim = claim;
         let clear = vec![op(Request::RequestDeleteRange(v2_writes::all_nodes()))];
         if !self.step(numbering, &[], clear).await? {
@@ -96,7 +97,7 @@ impl<'a> Writer<'a> {
         numbering: &KeyValue,
         leases: &[Lease],
         mut writes: Vec<RequestOp>,
-    ) -> Result<bool, SnapshotError> {
+    ) -> Result<bool, MigrationError> {
         let token = format!("{:016x}", fastrand::u64(..));
         let claim = PutRequest {
             key: CLAIM_KEY.into(),
@@ -115,7 +116,7 @@ impl<'a> Writer<'a> {
         numbering: &KeyValue,
         leases: &[Lease],
         success: Vec<RequestOp>,
-    ) -> Result<(), SnapshotError> {
+    ) -> Result<(), MigrationError> {
         let compare = vec![unchanged(&self.claim), unchanged(numbering)];
         let alarms = self.reader.alarms().list(AlarmType::None);
         let raise = || self.propose(alarm_ops(&alarms, AlarmAction::Activate));
@@ -132,15 +133,15 @@ impl<'a> Writer<'a> {
     }
 
     /// Fails only if another attempt would be no different.
-    async fn propose(&self, ops: Vec<Op>) -> Result<(), SnapshotError> {
+    async fn propose(&self, ops: Vec<Op>) -> Result<(), MigrationError> {
         let proposals: Vec<_> = ops.into_iter().map(|op| self.proposer.propose(op)).collect();
         for outcome in join_all(proposals).await {
             match outcome.map(|outcome| outcome.result) {
                 Err(error @ (ProposeError::Stopped | ProposeError::TooLarge { .. })) => {
-                    return Err(SnapshotError::NotConvertible(error.to_string()));
+                    return Err(MigrationError::NotConvertible(error.to_string()));
                 }
                 Ok(Err(error @ ApplyError::PrefixQuota)) => {
-                    return Err(SnapshotError::Refused(error));
+                    return Err(SnapshotError::Refused(error).into());
                 }
                 _ => {}
             }

@@ -145,10 +145,10 @@ fn summarize(followed: &Followed, data_dir: &Path) -> Result<(), Failure> {
 
 pub(super) fn failed(error: FollowError) -> Failure {
     match error {
-        FollowError::Backup(SnapshotError::Interrupted) => {
+        FollowError::Snapshot(SnapshotError::Interrupted) => {
             Failure::new(ExitKind::Interrupted, error.to_string())
         }
-        FollowError::Backup(error) => backup_failure(error),
+        FollowError::Snapshot(error) => backup_failure(error),
         error => Failure::new(ExitKind::Error, error.to_string()),
     }
 }

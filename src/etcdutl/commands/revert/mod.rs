@@ -58,7 +58,7 @@ fn run(parsed: &Parsed) -> Result<(), Failure> {
     let stop = interrupt_flag()?;
     let reverted = revert::revert(&data_dir, wal_dir.as_deref(), &keys, keep_v2, &stop);
     let reverted = reverted.map_err(|error| match error {
-        RevertError::Backup(error) => backup_failure(error),
+        RevertError::Snapshot(error) => backup_failure(error),
         RevertError::Storage(StorageError::Locked { .. }) => {
             let text = format!("{} is in use: stop its member first", data_dir.display());
             Failure::new(ExitKind::Error, text)
