@@ -14,8 +14,28 @@ pub mod server;
 #[doc(hidden)]
 pub mod fuzzing;
 
+/// The server's configuration: defaults, YAML file, environment and flags, in rising precedence.
+pub mod config {
+    use std::ffi::OsString;
+
+    #[doc(inline)]
+    pub use etcd_config::*;
+
+    /// Loads the configuration from `args` (without the program's name) and the environment `env`.
+    /// It reports all errors, not only the first. It reads files, but writes none.
+    ///
+    /// # Errors
+    /// An [`Exit`] with etcd's output and exit code for `--help`, `--version` and invalid settings.
+    pub fn load(
+        args: &[OsString],
+        env: impl IntoIterator<Item = (String, String)>,
+    ) -> Result<Loaded, Exit> {
+        Launch::new(args, env).load(etcd_storage::datadir::contents)
+    }
+}
+
 #[doc(inline)]
-pub use {etcd_config as config, etcd_net::client, etcd_proto as proto};
+pub use {etcd_net::client, etcd_proto as proto};
 
 // These are here only for the programs, the tests and the benchmarks.
 #[doc(hidden)]

@@ -8,11 +8,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, iter};
 
+use super::data_dir::{Inspect, may_hold_data};
 use super::settings::member::Member;
 use super::stack::{Layer, Stack};
 use etcd_lifecycle::{Contents, MemberDir};
-use etcd_storage::StorageError;
-use etcd_storage::datadir::{inspect, may_hold_data};
 
 const REMEDY: &str = "specify the directory to use with --data-dir or ETCD_DATA_DIR";
 
@@ -25,6 +24,7 @@ const REMEDY: &str = "specify the directory to use with --data-dir or ETCD_DATA_
 pub(super) fn choose(
     stack: &mut Stack,
     directory: &Path,
+    inspect: Inspect,
     warnings: &mut Vec<String>,
 ) -> Result<Option<String>, String> {
     let default = Member::DEFAULT_DATA_DIR.get(stack);
@@ -46,8 +46,10 @@ pub(super) fn choose(
         candidates.extend(named.iter().map(PathBuf::as_path).chain(iter::once(volume)));
     }
     // Earlier images have served this store whatever lay beside it, and an upgrade must continue.
-    let found = with_data(candidates.clone()).unwrap_or_default();
-    if found.contains(&default) || found.is_empty() && !with_data(vec![&default])?.is_empty() {
+    let found = with_data(inspect, candidates.clone()).unwrap_or_default();
+    if found.contains(&default)
+        || found.is_empty() && !with_data(inspect, vec![&default])?.is_empty()
+    {
         if found.len() > 1 {
             let found = listed(&found);
             let used = default.display();
@@ -57,16 +59,16 @@ pub(super) fn choose(
         }
         candidates = vec![&default];
     }
-    let chosen = match (with_data(candidates)?.as_slice(), &configured) {
+    let chosen = match (with_data(inspect, candidates)?.as_slice(), &configured) {
         ([], Some(_)) => return Ok(None),
         ([only], Some(configured)) if only == configured => return Ok(None),
-        ([only], None) if !may_hold_data(only) => {
-            refuse_other_names(&homes, may_hold_data)?;
+        ([only], None) if !may_hold_data(inspect, only) => {
+            refuse_other_names(inspect, &homes, |path| may_hold_data(inspect, path))?;
             only.clone()
         }
         ([only], _) => only.clone(),
         ([], None) => {
-            refuse_other_names(&homes, |_| true)?;
+            refuse_other_names(inspect, &homes, |_| true)?;
             // An empty directory of that name is a volume that was mounted for the data.
             named.iter().find(|path| path.is_dir()).unwrap_or(&default).clone()
         }
@@ -83,19 +85,15 @@ pub(super) fn choose(
 
 /// The directories that hold data, each once however it is mounted. If none does, those in which a
 /// member has been begun.
-fn with_data(candidates: Vec<&Path>) -> Result<Vec<PathBuf>, String> {
+fn with_data(inspect: Inspect, candidates: Vec<&Path>) -> Result<Vec<PathBuf>, String> {
     let mut found = Vec::new();
     let mut seen = Vec::new();
     for candidate in candidates {
-        let holds_data = match inspect(candidate, None) {
+        let holds_data = match inspect(candidate) {
             Ok(Contents::Empty(remains)) if remains.member_dir != MemberDir::Begun => continue,
             Ok(contents) => contents.holds_data(),
-            Err(StorageError::Io { source, .. }) if source.kind() == ErrorKind::NotADirectory => {
-                continue;
-            }
-            Err(StorageError::Io { source, .. })
-                if source.kind() == ErrorKind::PermissionDenied =>
-            {
+            Err(error) if error.kind() == ErrorKind::NotADirectory => continue,
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => {
                 return Err(format!(
                     "{} may hold data, and the user running etcd cannot read it: run as the \
                      directory's owner (for root, use the image whose tag ends in -root), or \
@@ -117,13 +115,17 @@ fn with_data(candidates: Vec<&Path>) -> Result<Vec<PathBuf>, String> {
 }
 
 /// A store under another `NAME.etcd` may be this member's, from before its name changed.
-fn refuse_other_names(homes: &[&Path], counts: impl Fn(&Path) -> bool) -> Result<(), String> {
+fn refuse_other_names(
+    inspect: Inspect,
+    homes: &[&Path],
+    counts: impl Fn(&Path) -> bool,
+) -> Result<(), String> {
     let entries = homes.iter().filter_map(|home| fs::read_dir(home).ok()).flatten().flatten();
     let mut others: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
     others.retain(|path| path.extension().is_some_and(|extension| extension == "etcd"));
     others.retain(|path| counts(path));
     others.sort();
-    match with_data(others.iter().map(PathBuf::as_path).collect())?.as_slice() {
+    match with_data(inspect, others.iter().map(PathBuf::as_path).collect())?.as_slice() {
         [] => Ok(()),
         found => Err(format!(
             "found the data of a member with another --name in {}: {REMEDY}",

@@ -19,7 +19,8 @@ have different defaults:
 
 ";
 
-pub(super) const NAME: &str = "discovery";
+/// The name of the member that `etcd discovery` runs.
+pub const NAME: &str = "discovery";
 
 /// Defaults of the discovery service, so that it shares no directory or port with a local member.
 const DEFAULTS: [(&str, &str); 5] = [

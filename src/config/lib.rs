@@ -1,6 +1,6 @@
 //! The server's configuration: defaults, YAML file, environment and flags, in rising precedence.
 //!
-//! Each setting is declared once, in `settings/`. [`load`] merges the sources with figment
+//! Each setting is declared once, in `settings/`. [`Launch::load`] merges the sources with figment
 //! (`stack.rs`), derives the values that follow from others, extracts the typed [`Config`] and
 //! validates it. It reports all errors, not only the first. It reads files and queries the kernel
 //! for the default route, but writes nothing.
@@ -17,6 +17,7 @@
 #[doc(hidden)]
 pub mod auth_file;
 mod check;
+mod data_dir;
 mod default_data_dir;
 mod derive;
 mod discovery_service;
@@ -32,13 +33,9 @@ pub mod fuzz;
 mod generated;
 mod help;
 mod invisible;
-#[doc(hidden)]
-pub mod key_sources;
 mod load;
 mod member_file;
-mod nearby;
 mod overrides;
-mod owners;
 mod pki;
 #[doc(hidden)]
 pub mod policy;
@@ -55,7 +52,7 @@ pub mod yaml;
 
 pub use exit::Exit;
 pub use help::help;
-pub use load::{Checked, Loaded, Provenance, check_file, load};
+pub use load::{Checked, Loaded, Provenance, check_file};
 pub use settings::Config;
 pub use settings::audit::{Audit, AuditMode, AuditOutput};
 pub use settings::auth::{Auth, Jwt, Token};
@@ -75,6 +72,8 @@ pub use settings::statefulset::StatefulSet;
 pub use settings::tls::{Tls, TlsLimits, TlsVersion};
 
 #[doc(hidden)]
+pub use discovery_service::NAME as DISCOVERY_SERVICE_NAME;
+#[doc(hidden)]
 pub use env::misspelt_protections;
 #[doc(hidden)]
 pub use flags::{server_flags, split_server_flags};
@@ -82,8 +81,6 @@ pub use flags::{server_flags, split_server_flags};
 pub use load::Launch;
 #[doc(hidden)]
 pub use member_file::{MemberFile, RecordedMember};
-#[doc(hidden)]
-pub use nearby::MemberData;
 #[doc(hidden)]
 pub use pki::near_quota_file;
 #[doc(hidden)]

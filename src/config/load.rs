@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use super::check::{self, Diagnostics};
+use super::data_dir::{Inspect, UNINSPECTED};
 use super::exit::{self, Exit};
 use super::flags::CommandLine;
 use super::settings::member::Member;
@@ -63,21 +64,16 @@ pub struct Checked {
     pub config: Option<Config>,
 }
 
-/// Loads the configuration from `args` (without the program's name) and the environment `env`.
-///
-/// # Errors
-/// An [`Exit`] with etcd's output and exit code for `--help`, `--version` and invalid settings.
-pub fn load(
-    args: &[OsString],
-    env: impl IntoIterator<Item = (String, String)>,
-) -> Result<Loaded, Exit> {
-    Launch::new(args, env).load()
-}
-
 /// Validates the file at `path` on its own, without opening any other file.
-pub fn check_file(path: &str) -> Checked {
+pub fn check_file(path: &str, inspect: Inspect) -> Checked {
     let file::Contents { entries, errors, warnings, ignored, .. } = file::read(path);
-    match validate(settings::defaults(), &entries, Diagnostics::new(errors, warnings), None) {
+    match validate(
+        settings::defaults(),
+        &entries,
+        Diagnostics::new(errors, warnings),
+        None,
+        inspect,
+    ) {
         Ok(Loaded { config, warnings, .. }) => {
             Checked { errors: ignored, warnings, config: Some(config) }
         }
@@ -123,8 +119,8 @@ impl Launch {
         flag.or_else(|| self.variables.iter().find(sets).map(|(name, _)| name.clone()))
     }
 
-    /// Loads the server's configuration from these arguments and variables; see [`load`].
-    pub fn load(&self) -> Result<Loaded, Exit> {
+    /// Loads the server's configuration from these arguments and variables.
+    pub fn load(&self, inspect: Inspect) -> Result<Loaded, Exit> {
         let service = discovery_service::flags(&self.args)?;
         let CommandLine { entries: flags, rest, help, warnings } =
             flags::parse(service.unwrap_or(&self.args)).map_err(|error| Exit::misuse(&error))?;
@@ -153,7 +149,7 @@ impl Launch {
             let level = Member::extract(&all, &mut Vec::new()).emulated_version;
             return Err(Exit::success(exit::version(level)));
         }
-        let risky = overrides::find(&of_file, &all, &self.directory);
+        let risky = overrides::find(&of_file, &all, &self.directory, inspect);
         let diagnostics = Diagnostics::new(
             [file.errors, environment.errors].concat(),
             [
@@ -167,12 +163,11 @@ impl Launch {
             .concat(),
         );
         let entries = [file.entries, above].concat();
-        let mut loaded = validate(defaults, &entries, diagnostics, Some(&self.directory)).map_err(
-            |mut diagnostics| {
+        let mut loaded = validate(defaults, &entries, diagnostics, Some(&self.directory), inspect)
+            .map_err(|mut diagnostics| {
                 diagnostics.errors.extend(self.warnings.iter().cloned());
                 Exit::invalid(&diagnostics)
-            },
-        )?;
+            })?;
         loaded.notes.splice(0..0, notes);
         loaded.config.member.discovery_only = service.is_some();
         Ok(loaded)
@@ -184,7 +179,7 @@ impl Launch {
         let entries = [file.entries, self.environment().entries, self.flags()].concat();
         let mut stack = settings::defaults().with(&entries);
         derive::derive(&mut stack, derive::default_host);
-        Config::extract(&stack, &mut Vec::new())
+        Config::extract(&stack, UNINSPECTED, &mut Vec::new())
     }
 
     /// Those warnings of [`Self::load`] that name a key or a variable which does not exist.
@@ -209,10 +204,10 @@ impl Launch {
 
     /// A message for each variable that weakens the TLS settings of the file at `path`, or that
     /// points the server away from that file's data.
-    pub fn risky_overrides(&self, path: &str) -> Vec<String> {
+    pub fn risky_overrides(&self, path: &str, inspect: Inspect) -> Vec<String> {
         let of_file = settings::defaults().with(&file::read(path).entries);
         let all = of_file.with(&self.environment().entries).with(&self.flags());
-        overrides::find(&of_file, &all, &self.directory)
+        overrides::find(&of_file, &all, &self.directory, inspect)
     }
 
     fn environment(&self) -> env::Environment {
@@ -236,10 +231,12 @@ impl Launch {
 }
 
 impl Config {
-    /// The file for CRLs from other members, for the `side` "client" or "peer".
+    /// The log outputs that are regular files.
     #[doc(hidden)]
-    pub fn passed_crl_file(&self, side: &str) -> PathBuf {
-        etcd_storage::datadir::passed_crl_file(&self.member.data_dir, side)
+    pub fn log_files(&self) -> Vec<PathBuf> {
+        let names = ["default", "stderr", "stdout", "systemd/journal"];
+        let outputs = self.log.outputs.iter().filter(|name| !names.contains(&name.as_str()));
+        outputs.map(PathBuf::from).filter(|path| !path.starts_with("/dev")).collect()
     }
 }
 
@@ -247,7 +244,7 @@ impl Default for Config {
     fn default() -> Self {
         let mut stack = settings::defaults();
         derive::derive(&mut stack, || None);
-        Self::extract(&stack, &mut Vec::new())
+        Self::extract(&stack, UNINSPECTED, &mut Vec::new())
     }
 }
 
@@ -259,6 +256,7 @@ fn validate(
     entries: &[Entry],
     mut diagnostics: Diagnostics,
     directory: Option<&Path>,
+    inspect: Inspect,
 ) -> Result<Loaded, Diagnostics> {
     // Any later message could repeat such a value.
     let secrets = misplaced_secrets(entries, directory.unwrap_or(Path::new("")));
@@ -267,16 +265,18 @@ fn validate(
     }
     stack.merge(entries.iter().cloned());
     let mut notes = overridden(&stack);
-    notes.extend(directory.and_then(|directory| member_file::keep_data_dir(&mut stack, directory)));
-    match directory
-        .map(|directory| default_data_dir::choose(&mut stack, directory, &mut diagnostics.warnings))
-    {
+    notes.extend(
+        directory.and_then(|directory| member_file::keep_data_dir(&mut stack, directory, inspect)),
+    );
+    match directory.map(|directory| {
+        default_data_dir::choose(&mut stack, directory, inspect, &mut diagnostics.warnings)
+    }) {
         Some(Ok(note)) => notes.extend(note),
         Some(Err(error)) => diagnostics.errors.push(error),
         None => {}
     }
     notes.extend(derive::derive(&mut stack, derive::default_host));
-    let config = Config::extract(&stack, &mut diagnostics.errors);
+    let config = Config::extract(&stack, inspect, &mut diagnostics.errors);
     check::check(&stack, &config, &mut diagnostics);
     diagnostics.warnings.extend(settings::former::warnings(&stack, directory));
     diagnostics.errors.extend(check::alias_conflicts(entries));

@@ -6,10 +6,10 @@ use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 
+use super::data_dir::{Inspect, may_hold_data};
 use super::settings::member::Member;
 use super::stack::Stack;
 use etcd_base::files::Resolved;
-use etcd_storage::datadir::may_hold_data;
 
 /// The contents of the member file. IDs are hexadecimal, as `etcdctl` prints them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,7 +56,11 @@ impl MemberFile {
 /// Lets a data directory that is not configured stay the recorded one when the name changes, unless
 /// the store was moved to where the name leads. Relative paths start at `directory`. Returns a note
 /// to log. An unreadable file is left to the start, which refuses it if it matters.
-pub(super) fn keep_data_dir(stack: &mut Stack, directory: &Path) -> Option<String> {
+pub(super) fn keep_data_dir(
+    stack: &mut Stack,
+    directory: &Path,
+    inspect: Inspect,
+) -> Option<String> {
     let path = Member::MEMBER_FILE.get(stack);
     if path.is_empty() || !Member::DATA_DIR.get(stack).is_empty() {
         return None;
@@ -66,7 +70,7 @@ pub(super) fn keep_data_dir(stack: &mut Stack, directory: &Path) -> Option<Strin
         return None;
     }
     let named = directory.join(format!("{}.etcd", Member::NAME.get(stack)));
-    if may_hold_data(&named) && !may_hold_data(&recorded) {
+    if may_hold_data(inspect, &named) && !may_hold_data(inspect, &recorded) {
         return None;
     }
     let recorded = recorded.display().to_string();

@@ -6,13 +6,13 @@ use std::path::Path;
 
 use figment::value::Value;
 
+use super::data_dir::{Inspect, may_hold_data};
 use super::settings;
 use super::settings::member::Member;
 use super::settings::tls::{ClientTls, PeerTls, TlsFlags};
 use super::stack::{Layer, Stack};
 use super::value::Kind;
 use etcd_base::types::url::{Scheme, Url};
-use etcd_storage::datadir::may_hold_data;
 
 /// List settings in which an added item may admit more certificates.
 const ALLOW_LISTS: [&str; 8] = [
@@ -28,7 +28,7 @@ const ALLOW_LISTS: [&str; 8] = [
 
 /// Returns a message for each variable that weakens the file's TLS or points away from its data.
 /// `file` holds defaults and file, and `all` every layer. Relative paths start at `directory`.
-pub(super) fn find(file: &Stack, all: &Stack, directory: &Path) -> Vec<String> {
+pub(super) fn find(file: &Stack, all: &Stack, directory: &Path, inspect: Inspect) -> Vec<String> {
     let mut in_file = settings::effective(file);
     in_file.retain(|(_, entry)| entry.origin.layer == Layer::File);
     let mut messages = Vec::new();
@@ -49,7 +49,7 @@ pub(super) fn find(file: &Stack, all: &Stack, directory: &Path) -> Vec<String> {
             messages
                 .push(format!("{name}: {new} overrides {old} and {effect}; unset the variable"));
         }
-        messages.extend(abandons_data(name, file, all, directory));
+        messages.extend(abandons_data(name, file, all, directory, inspect));
     }
     messages
 }
@@ -89,7 +89,13 @@ fn items(value: &Value) -> Vec<&str> {
 }
 
 /// The message for a variable that replaces a directory with data by an empty one.
-fn abandons_data(name: &str, file: &Stack, all: &Stack, directory: &Path) -> Option<String> {
+fn abandons_data(
+    name: &str,
+    file: &Stack,
+    all: &Stack,
+    directory: &Path,
+    inspect: Inspect,
+) -> Option<String> {
     // The default data directory is derived from the member's name.
     let moves_default = name == Member::NAME.name && Member::DATA_DIR.get(all).is_empty();
     let is_data_dir = name == Member::DATA_DIR.name || moves_default;
@@ -106,7 +112,7 @@ fn abandons_data(name: &str, file: &Stack, all: &Stack, directory: &Path) -> Opt
     let has_data = |path: &str| {
         let path = directory.join(path);
         match std::fs::read_dir(&path) {
-            Ok(_) if is_data_dir => Some(may_hold_data(&path)),
+            Ok(_) if is_data_dir => Some(may_hold_data(inspect, &path)),
             Ok(mut entries) => Some(entries.next().is_some()),
             Err(error) => (error.kind() == std::io::ErrorKind::NotFound).then_some(false),
         }

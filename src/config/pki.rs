@@ -131,7 +131,8 @@ fn with_https(url: &str) -> String {
 mod tests {
     use std::ffi::OsString;
 
-    use crate::{Loaded, load};
+    use crate::Loaded;
+    use crate::tests::load;
 
     fn run(args: &[&str], env: &[(&str, &str)]) -> Loaded {
         let args: Vec<OsString> = args.iter().map(Into::into).collect();

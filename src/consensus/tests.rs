@@ -255,7 +255,8 @@ async fn a_lease_revocation_passes_under_overload_unless_priority_request_is_fal
     ] {
         let dir = TempDir::new().unwrap();
         let flag = format!("--feature-gates={gate}");
-        let loaded = etcd_config::load(&[flag.into()], []);
+        let loaded =
+            etcd_config::Launch::new(&[flag.into()], []).load(etcd_storage::datadir::contents);
         let config = loaded.unwrap_or_else(|exit| panic!("{}", exit.stderr)).config;
         // A short wait for admission; the election timeout keeps the request's own timeout long.
         let request_timeout = Duration::from_millis(50);

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use etcd_base::args::{Flag, Values};
 use etcd_command::failure::{ExitKind, Failure};
-use etcd_config::key_sources;
 use etcd_config::{Encryption, KeySource};
 use etcd_snapshot::encryption::{Identities, Recipients};
 use etcd_storage::encryption::MasterKeys;
@@ -34,7 +33,8 @@ pub fn master_keys(values: &Values) -> Result<MasterKeys, Failure> {
         old_keys: KeySource::parse_old(&old_keys).map_err(Failure::bad_args)?,
         ..Encryption::default()
     };
-    key_sources::load(&settings).map_err(|error| Failure::new(ExitKind::Error, error.to_string()))
+    etcd_key_sources::load(&settings)
+        .map_err(|error| Failure::new(ExitKind::Error, error.to_string()))
 }
 
 pub fn identities(values: &Values) -> Result<Identities, Failure> {

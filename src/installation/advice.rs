@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use crate::{CertTask, Certificates, ClientTask, Installation, Starter};
+use crate::{CertTask, Certificates, ClientTask, Installation, Starter, chown_command};
 use etcd_base::files::Account;
 use etcd_base::types::shell::shell_word;
 use etcd_base::types::url::Url;
@@ -160,7 +160,7 @@ impl Advice {
             }
             Self::SaveStore { file } => Some(save_store(on, file)),
             Self::OwnFiles => {
-                on.load().ok()?.config.chown_command(account(on)?, &on.launch.directory)
+                chown_command(&on.load().ok()?.config, account(on)?, &on.launch.directory)
             }
             Self::ProtectKey { path } => account(on)?.chmod_command(path),
             Self::SyncClock => on.unit().map(|_| "timedatectl set-ntp true".to_owned()),

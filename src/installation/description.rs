@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use crate::process::starts_server;
 use etcd_base::types::pki_files::{CLIENT_PORT, PEER_PORT};
 use etcd_config::{Config, Exit, Launch, Loaded, Service, UnitSettings};
+use etcd_storage::datadir;
 
 #[derive(Clone, Debug)]
 pub struct Installation {
@@ -123,7 +124,7 @@ impl Installation {
 
     /// Loads the configuration. Its directories, member file and TLS files are made absolute.
     pub fn load(&self) -> Result<Loaded, Exit> {
-        let mut loaded = self.launch.load()?;
+        let mut loaded = self.launch.load(datadir::contents)?;
         let Config { member, client_tls, peer_tls, .. } = &mut loaded.config;
         let tls_files = [client_tls, peer_tls].into_iter().flat_map(|tls| {
             [

@@ -7,6 +7,7 @@ use crate::{Certificates, Installation, Starter};
 use etcd_base::types::shell::{shell_path, shell_word};
 use etcd_config::stack::Layer;
 use etcd_config::{Provenance, server_flags};
+use etcd_storage::datadir;
 
 impl Installation {
     /// `etcd WORDS`, with the flags that select this member. `None` if its settings are not known.
@@ -17,7 +18,7 @@ impl Installation {
             }
             Starter::Unit(_) | Starter::Unknown => None,
             Starter::Hand { .. } => {
-                let settings = self.launch.load().ok()?.provenance;
+                let settings = self.launch.load(datadir::contents).ok()?.provenance;
                 let flags = flags(&settings).join(" ");
                 Some(format!("{}etcd {words} {flags}", self.change_of_directory(&settings)))
             }
@@ -26,7 +27,7 @@ impl Installation {
 
     /// The command line of a member whose configuration file has all its settings.
     pub(crate) fn start_by_file(&self) -> Option<String> {
-        let settings = self.launch.load().ok()?.provenance;
+        let settings = self.launch.load(datadir::contents).ok()?.provenance;
         let is_file_alone =
             given(&settings).all(|it| ["config-file", "pki-dir"].contains(&it.name));
         let file = self.launch.file().filter(|_| is_file_alone)?;

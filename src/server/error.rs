@@ -8,6 +8,7 @@ use etcd_base::telemetry::logging::LogError;
 use etcd_cluster::maintenance::HashMismatch;
 use etcd_cluster::startup::{DiscoveryError, PlanError, RejoinError};
 use etcd_consensus::{ConsensusError, ProposeError};
+use etcd_installation::chown_command;
 use etcd_net::transport::{BindError, TlsError};
 use etcd_pki::certs::CertError;
 use etcd_proxy::ProxyError;
@@ -138,7 +139,7 @@ pub enum ServerError {
 impl ServerError {
     /// Adds the remedy, if the server's user is locked out of its files.
     pub(super) fn with_chown(self, config: &etcd_config::Config) -> Self {
-        match config.chown_command(Account::current(), ".".as_ref()) {
+        match chown_command(config, Account::current(), ".".as_ref()) {
             Some(chown) => Self::ForeignFiles { source: Box::new(self), chown },
             None => self,
         }

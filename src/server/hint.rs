@@ -8,6 +8,7 @@ use etcd_cluster::startup::{PlanError, unfinished_join};
 use etcd_config::{Config, Launch};
 use etcd_installation::{Advice, Installation};
 use etcd_lifecycle::{Exclusion, MemberFileError, Obstacle, Refusal};
+use etcd_storage::datadir;
 use etcd_storage::datadir::inspect;
 
 pub(super) struct Hints<'a> {
@@ -23,7 +24,8 @@ impl<'a> Hints<'a> {
         });
         let launch = Launch::new(&arguments, variables);
         // A program that embeds the server has a command line of its own.
-        let is_source = launch.load().is_ok_and(|it| it.config.member == config.member);
+        let is_source =
+            launch.load(datadir::contents).is_ok_and(|it| it.config.member == config.member);
         let installation =
             if is_source { Installation::of_this_process(launch) } else { Installation::unknown() };
         Self { config, installation }

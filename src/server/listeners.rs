@@ -22,6 +22,7 @@ use etcd_net::transport::{
 };
 use etcd_pki::certs::ensure_self_signed;
 use etcd_proxy::Listening;
+use etcd_storage::datadir::passed_crl_file;
 
 /// grpc-go's lower bound on the interval between server pings.
 const MIN_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -176,7 +177,7 @@ fn peer_credentials(
 /// Completes `tls` with a self-signed certificate if that is enabled, and with the file for CRLs
 /// from other members that cannot go into the configured one: it may be another CA's, or read-only.
 fn certificates(config: &Config, side: &str, tls: &Tls, urls: &[Url]) -> Result<Tls, ServerError> {
-    let passed = config.passed_crl_file(side);
+    let passed = passed_crl_file(&config.member.data_dir, side);
     let tls = Tls { passed_crl_file: Some(passed), ..tls.clone() };
     if tls.auto && tls.cert_file.is_none() {
         self_signed(config, side, &tls, urls)

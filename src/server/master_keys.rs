@@ -7,8 +7,8 @@ use tokio::time::{Instant, sleep};
 
 use super::service_status::{Phase, StatusReporter};
 use etcd_base::files::{Account, loose_mode};
-use etcd_config::key_sources::{self, KeyService};
 use etcd_config::{Config, KeySource};
+use etcd_key_sources::KeyService;
 use etcd_storage::datadir::is_within;
 use etcd_storage::encryption::{KeyError, MasterKeys};
 
@@ -19,7 +19,7 @@ pub(super) async fn load(
     reporter: &StatusReporter,
 ) -> Result<MasterKeys, KeyError> {
     let settings = &config.encryption;
-    let keys = key_sources::load(settings)?;
+    let keys = etcd_key_sources::load(settings)?;
     check_key_files(config)?;
     // The service of an old key is not waited for: it may be gone for good.
     if let Some(KeySource::Kms(socket)) = &settings.key {

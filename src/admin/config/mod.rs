@@ -10,12 +10,12 @@ use crate::key_advice::advise_for;
 use etcd_base::memory;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::phrase::Phrase;
-use etcd_config::key_sources;
 use etcd_config::{
     self as config, Checked, Config, Encryption, Exit, KeySource, Launch, Loaded, Tls,
 };
 use etcd_installation::{Installation, Starter};
 use etcd_net::transport::Material;
+use etcd_storage::datadir;
 
 const USAGE: &str = "\
 Usage:
@@ -64,7 +64,7 @@ pub(super) fn service(current: &Launch) -> Result<Option<Installation>, String> 
 fn show(current: &Launch) -> Result<Exit, Exit> {
     let service = service(current);
     if let Some(setting) = current.first_setting() {
-        let mut loaded = current.load()?;
+        let mut loaded = current.load(datadir::contents)?;
         let unit = service.iter().flatten().filter_map(Installation::unit);
         loaded.notes.extend(unit.map(|unit| {
             let unit = unit.service.unit.display();
@@ -77,10 +77,10 @@ fn show(current: &Launch) -> Result<Exit, Exit> {
     }
     let service = service.map_err(|reason| end(1, String::new(), format!("{reason}\n")))?;
     let Some(Installation { starter: Starter::Unit(settings), launch, .. }) = service else {
-        return Ok(table(&current.load()?));
+        return Ok(table(&current.load(datadir::contents)?));
     };
     let unit = settings.service.unit.display();
-    let mut loaded = launch.load().map_err(|exit| Exit {
+    let mut loaded = launch.load(datadir::contents).map_err(|exit| Exit {
         stderr: format!("{unit} would not start with its current settings:\n{}", exit.stderr),
         ..exit
     })?;
@@ -111,7 +111,7 @@ fn table(loaded: &Loaded) -> Exit {
 }
 
 fn check(path: &str, current: &Launch) -> Exit {
-    let Checked { mut errors, mut warnings, config } = config::check_file(path);
+    let Checked { mut errors, mut warnings, config } = config::check_file(path, datadir::contents);
     let service = service(current);
     service.iter().flatten().filter(|it| it.launch.reads(path)).for_each(advise_for);
     if let Some(config) = config {
@@ -119,10 +119,10 @@ fn check(path: &str, current: &Launch) -> Exit {
         warnings.extend(config.member.memory_limit.and_then(memory::setting_warning));
         errors.extend(key_file_error(config.encryption));
     }
-    errors.extend(current.risky_overrides(path));
+    errors.extend(current.risky_overrides(path, datadir::contents));
     match service {
         Ok(Some(service)) if service.launch.reads(path) => {
-            errors.extend(service.launch.risky_overrides(path));
+            errors.extend(service.launch.risky_overrides(path, datadir::contents));
             errors.extend(service.private_tmp_errors());
             warnings.extend(service.launch.warnings);
         }
@@ -151,7 +151,7 @@ pub(super) fn key_file_error(mut settings: Encryption) -> Option<String> {
     let is_file = |source: &KeySource| matches!(source, KeySource::File(_));
     settings.key = settings.key.filter(is_file);
     settings.old_keys.retain(is_file);
-    key_sources::load(&settings).err().map(|error| error.to_string())
+    etcd_key_sources::load(&settings).err().map(|error| error.to_string())
 }
 
 /// Loads the TLS files as the listeners would, which checks keys, validity periods and cipher

@@ -8,7 +8,7 @@ use crate::error::CommandError;
 use crate::machine::Machine;
 use etcd_base::files::Account;
 use etcd_command::guard::{GuardError, Harm, Plan};
-use etcd_config::{Encryption, KeySource, Policy, key_sources};
+use etcd_config::{Encryption, KeySource, Policy};
 use etcd_installation::keygen_command;
 use etcd_pki::certs::Layout;
 
@@ -52,7 +52,7 @@ pub(crate) fn usable(source: &KeySource, machine: &Machine) -> Result<String, Co
     let KeySource::File(path) = source else { return Ok(source.to_string()) };
     let path = context::absolute(&path.to_string_lossy())?;
     let settings = Encryption { key: Some(KeySource::File(path.clone())), ..Encryption::default() };
-    key_sources::load(&settings).map_err(|error| CommandError::Failed(error.to_string()))?;
+    etcd_key_sources::load(&settings).map_err(|error| CommandError::Failed(error.to_string()))?;
     if machine.is_managed() && machine.installation.is_packaged() {
         check_for_service(&path, machine)?;
     }

@@ -296,7 +296,7 @@ mod tests {
 
     fn config(flags: &str) -> Config {
         let flags: Vec<_> = flags.split_whitespace().map(Into::into).collect();
-        etcd_config::load(&flags, []).unwrap().config
+        etcd_config::Launch::new(&flags, []).load(etcd_storage::datadir::contents).unwrap().config
     }
 
     #[test]

@@ -11,10 +11,11 @@ use etcd_config::stack::Layer;
 use etcd_config::{Config, Launch, Loaded, LooseDirectories, Token};
 use etcd_net::transport::Material;
 use etcd_state::logins::JwtKeys;
+use etcd_storage::datadir;
 
 /// Returns the configuration, unless it is invalid.
 pub(super) fn check(launch: &Launch, report: &mut Report) -> Option<Loaded> {
-    let loaded = match launch.load() {
+    let loaded = match launch.load(datadir::contents) {
         Ok(loaded) => loaded,
         Err(exit) if exit.code == 0 => {
             report.refused("these flags do not start a server");

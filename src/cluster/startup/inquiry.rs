@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::MemberData;
 use super::discovery::{self, Discovered};
 use super::founders::{PlanError, founders};
 use super::peer_urls::peer_url_mismatch;
@@ -11,7 +12,7 @@ use super::repair_messages::STANDING_PATH;
 use super::{awaited_recovery, join, lost_data, member_file};
 use etcd_base::types::ids::MemberId;
 use etcd_base::types::url::Url;
-use etcd_config::{ClusterState, Config, Discovery, MemberData, ProxyMode};
+use etcd_config::{ClusterState, Config, Discovery, ProxyMode};
 use etcd_consensus::Member;
 use etcd_lifecycle::{
     Contents, Facts, Flags, Initial, ListedCluster, ListedMember, Moved, OpenStore, PodFacts,

@@ -9,7 +9,7 @@ use crate::Service;
 
 fn of_flags(flags: &str) -> Policy {
     let flags: Vec<_> = flags.split_whitespace().map(Into::into).collect();
-    Policy::of_config(&crate::load(&flags, []).unwrap().config)
+    Policy::of_config(&crate::tests::load(&flags, []).unwrap().config)
 }
 
 #[test]

@@ -30,6 +30,7 @@ use super::invisible;
 use super::schema::{self, Setting};
 use super::stack::{Entry, Origin, Stack};
 use super::value::Kind;
+use crate::data_dir::Inspect;
 use audit::Audit;
 use auth::Auth;
 use cluster::Cluster;
@@ -38,7 +39,6 @@ use discovery::{DiscoveryFlags, Proxying};
 use encryption::Encryption;
 use etcd_base::types::url::{mask_login, mask_logins};
 use etcd_lifecycle::Contents;
-use etcd_storage::datadir::inspect;
 use features::Features;
 use logging::{Log, Tracing};
 use member::Member;
@@ -111,7 +111,7 @@ const SECTIONS: &[&[Setting]] = &[
 
 impl Config {
     /// Builds the configuration from merged settings, with the fields that depend on several.
-    pub(super) fn extract(stack: &Stack, errors: &mut Vec<String>) -> Self {
+    pub(super) fn extract(stack: &Stack, inspect: Inspect, errors: &mut Vec<String>) -> Self {
         let mut member = Member::extract(stack, errors);
         member.data_dir_follows = Member::DATA_DIR.is_derived(stack);
         member.enable_v2_is_set =
@@ -120,7 +120,7 @@ impl Config {
         let discovery = DiscoveryFlags::extract(stack, errors);
         let proxying = Proxying::extract(stack, errors).with_fallback_for(&discovery, stack);
         let has_data = || {
-            let contents = inspect(&member.data_dir, None);
+            let contents = inspect(&member.data_dir);
             proxying.mode == discovery::ProxyMode::Off && !matches!(contents, Ok(Contents::EMPTY))
         };
         let cluster =
@@ -305,7 +305,7 @@ mod tests {
     #[test]
     fn the_defaults_extract_without_errors() {
         let mut errors = Vec::new();
-        let config = Config::extract(&defaults(), &mut errors);
+        let config = Config::extract(&defaults(), etcd_storage::datadir::contents, &mut errors);
         assert_eq!(errors, Vec::<String>::new());
         assert_eq!((config.member.max_txn_ops, config.tls), (128, TlsLimits::default()));
     }

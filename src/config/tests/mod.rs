@@ -1,4 +1,4 @@
-//! Tests of [`load()`] from the outside: arguments, variables and a file in, a [`Config`] or an
+//! Tests of [`Launch::load`] from the outside: arguments, variables and a file in, a [`Config`] or an
 //! [`Exit`] out.
 
 use std::ffi::OsString;
@@ -7,8 +7,16 @@ use std::time::Duration;
 
 use super::stack::Origin;
 use super::*;
+use etcd_storage::datadir;
 
 mod etcd_errors;
+
+pub(crate) fn load(
+    args: &[OsString],
+    env: impl IntoIterator<Item = (String, String)>,
+) -> Result<Loaded, Exit> {
+    Launch::new(args, env).load(datadir::contents)
+}
 
 fn file(text: &str) -> tempfile::NamedTempFile {
     let mut file = tempfile::NamedTempFile::new().unwrap();
@@ -330,7 +338,10 @@ fn secrets_appear_in_no_output() {
     assert!(!exit.stderr.contains("hunter2"), "{}", exit.stderr);
     assert!(!format!("{:?}", run(&[], &env).unwrap()).contains("hunter2"));
     let file = file("discovery-config: {client: {auth: {password: [hunter2]}}}");
-    assert!(!format!("{:?}", check_file(file.path().to_str().unwrap())).contains("hunter2"));
+    assert!(
+        !format!("{:?}", check_file(file.path().to_str().unwrap(), datadir::contents))
+            .contains("hunter2")
+    );
 }
 
 #[test]
@@ -352,7 +363,7 @@ fn help_and_version_succeed_and_misuse_prints_the_usage() {
 fn the_sample_file_is_valid_and_shows_the_defaults() {
     const SAMPLE: &str = include_str!("../../../packaging/etcd.conf.yml");
     let sample = file(SAMPLE);
-    let checked = check_file(sample.path().to_str().unwrap());
+    let checked = check_file(sample.path().to_str().unwrap(), datadir::contents);
     assert_eq!((checked.errors, checked.warnings), (Vec::new(), Vec::new()));
     assert_eq!(checked.config, Some(Config::default()));
     // Uncommenting every setting of the sample configuration file must change nothing.

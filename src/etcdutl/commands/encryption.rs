@@ -14,7 +14,7 @@ use etcd_base::types::go_formats::io_error;
 use etcd_command::failure::{ExitKind, Failure};
 use etcd_command::output::show;
 use etcd_command::{Arguments, Command};
-use etcd_config::key_sources::create_key_file;
+use etcd_key_sources::create_key_file;
 use etcd_storage::datadir::{OWN, StoreFiles, is_within, list, pinned, set_aside_under_other_keys};
 
 const UNFINISHED: &str = "a key change is unfinished, so files may be encrypted with either key \

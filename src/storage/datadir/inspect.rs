@@ -1,5 +1,6 @@
 //! Says what a data directory holds. Every part of the programs that needs to know calls this.
 
+use std::io;
 use std::path::Path;
 
 use super::layout::Layout;
@@ -51,6 +52,14 @@ pub fn inspect(root: &Path, wal_dir: Option<&Path>) -> Result<Contents, StorageE
             Ok(Contents::Empty(Remains { lost, has_log: wal::is_used(&layout.wal)?, member_dir }))
         }
     }
+}
+
+/// [`inspect`] in the form that `config` takes, which does not know this crate's error.
+pub fn contents(root: &Path) -> io::Result<Contents> {
+    inspect(root, None).map_err(|error| match error {
+        StorageError::Io { source, .. } => source,
+        error => io::Error::other(error),
+    })
 }
 
 /// False only if the directory is known to hold no data.

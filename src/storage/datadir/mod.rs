@@ -45,7 +45,7 @@ use etcd_base::failpoint::{self, Point};
 use etcd_base::files;
 pub(super) use first_start::discard as discard_first_start;
 pub use go_data_dir::{DEFAULTS_3_3, GoDataDir, Kept, V2_PENDING, check_is_exchangeable};
-pub use inspect::{check_takes_a_store, inspect, inspect_damaged, may_hold_data};
+pub use inspect::{check_takes_a_store, contents, inspect, inspect_damaged, may_hold_data};
 pub use key_change::KeyChangeError;
 use keys::{Key, Keys};
 pub(super) use layout::{Layout, resolve};

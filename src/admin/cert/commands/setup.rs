@@ -12,6 +12,7 @@ use etcd_command::go_flags::parse;
 use etcd_config::Config;
 use etcd_pki::certs::{CertError, Layout, Pki, Side, separate_cas};
 use etcd_pki::issuer::Addresses;
+use etcd_storage::datadir::passed_crl_file;
 
 pub(crate) static COMMAND: Command = Command {
     description: "\
@@ -79,8 +80,8 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
 
 /// Merges the CRLs that this machine's member enforces, including those from other members.
 pub(crate) fn merge_revocations(pki: &Pki, config: Option<&Config>) -> Result<(), CertError> {
-    let passed = config
-        .iter()
-        .flat_map(|config| Side::ALL.map(|side| config.passed_crl_file(side.as_str())));
+    let passed = config.iter().flat_map(|config| {
+        Side::ALL.map(|side| passed_crl_file(&config.member.data_dir, side.as_str()))
+    });
     pki.merge_local_revocations(&passed.collect::<Vec<_>>())
 }

@@ -62,7 +62,6 @@ async fn served_revision(config: &Config) -> Result<i64, String> {
 /// The newest writes may be only in the WAL, which is replayed on a copy.
 #[cfg(feature = "tools")]
 fn stored_revision(config: &Config, member: &StoppedMember) -> Result<i64, String> {
-    use etcd_config::key_sources;
     use etcd_snapshot::stopped_member::MemberCopy;
     use etcd_storage::store_size::StoreSize;
 
@@ -74,7 +73,7 @@ fn stored_revision(config: &Config, member: &StoppedMember) -> Result<i64, Strin
     if bytes > MAX_COPY_BYTES {
         return Err(format!("the store holds {} MiB", bytes >> 20));
     }
-    let keys = key_sources::load(&config.encryption).map_err(|error| error.to_string())?;
+    let keys = etcd_key_sources::load(&config.encryption).map_err(|error| error.to_string())?;
     let folder = std::env::temp_dir().join(format!("etcd-join-{:x}", fastrand::u64(..)));
     let copy = MemberCopy::new(member, &keys, &folder, false).map_err(|error| error.to_string())?;
     Ok(copy.reader.revision())

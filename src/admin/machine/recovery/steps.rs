@@ -21,7 +21,6 @@ use etcd_base::types::ids::{ClusterId, MemberId};
 use etcd_cluster::startup::{self, Identity, Inquiry};
 use etcd_command::guard::Harm;
 use etcd_config::Config;
-use etcd_config::key_sources;
 use etcd_consensus::{Founding, Member};
 use etcd_installation::{Advice, CertTask, Certificates};
 use etcd_lifecycle::{Contents, ListedMember, RecoveryFacts, RecoveryPlan, plan_recovery};
@@ -91,7 +90,7 @@ impl Recovery {
             Err(_) if new.is_some() => None,
             opened => opened?,
         };
-        let keys = key_sources::load(&config.encryption).map_err(|error| failed(&error))?;
+        let keys = etcd_key_sources::load(&config.encryption).map_err(|error| failed(&error))?;
         let claim = if given.dry_run { RecoveryDir::for_dry_run } else { RecoveryDir::claim };
         let dir = match claim(&config.member.data_dir, config.member.wal_dir.as_deref()) {
             Err(StorageError::Locked { .. }) => {

@@ -11,6 +11,7 @@ use etcd_command::Environment;
 use etcd_config as config;
 use etcd_config::stack::{Entry, Origin};
 use etcd_pki::certs::{Files, Layout};
+use etcd_storage::datadir;
 
 /// The default `--pki-dir` of `etcd cert`, relative to the root directory.
 const DIRECTORY: &str = "etc/etcd/pki";
@@ -66,7 +67,7 @@ pub(crate) async fn renew_own(certificate: &str, environment: &Environment) {
 /// valid for them.
 fn server(directory: &Path) -> String {
     let file = directory.with_file_name("etcd.conf.yml");
-    let described = config::check_file(&file.display().to_string()).config;
+    let described = config::check_file(&file.display().to_string(), datadir::contents).config;
     let urls = described.map(|config| config.member.advertise_client_urls).unwrap_or_default();
     let urls = urls.iter().filter(|url| url.scheme.is_tls()).map(ToString::to_string);
     let urls = urls.collect::<Vec<_>>().join(",");

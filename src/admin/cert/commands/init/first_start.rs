@@ -9,12 +9,15 @@ use crate::machine::new_cluster;
 use etcd_config::{ClusterState, Tls};
 use etcd_installation::{Advice, CertTask, Lasting, lasting_files};
 use etcd_pki::certs::{Layout, Lifetimes, Pki};
+use etcd_storage::datadir;
 
 pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let mut flags: Vec<_> = super::server_flags(args, None).into_iter().map(Into::into).collect();
     let dir = args.get(&PKI_DIR).filter(|_| args.is_given(&PKI_DIR));
     flags.extend(dir.map(|dir| format!("--pki-dir={dir}").into()));
-    let loaded = config::load(&flags, context.env.iter().cloned()).map_err(CommandError::Ended)?;
+    let loaded = config::Launch::new(&flags, context.env.iter().cloned())
+        .load(datadir::contents)
+        .map_err(CommandError::Ended)?;
     let mut report = Report::default();
     report.set("changed", false.into());
     prepare(&loaded.config, args, context, &mut report)?;

@@ -32,6 +32,7 @@ use etcd_pki::certs::{
     own_names, separate_cas, write_all,
 };
 use etcd_pki::issuer::{IssuerAddress, PORT};
+use etcd_storage::datadir;
 
 flags! { FLAGS + [ADDRESS, NOW, SAN, TTL, KEY_TYPE, FORCE, DRY_RUN, YES, ACCEPT_LOSS];
     CA_TTL: String = "ca-ttl", "Validity of the CAs.", placeholder("10y");
@@ -363,7 +364,9 @@ fn short(name: &str) -> &str {
 fn configuration(layout: &Layout, args: &Args, context: &Context) -> Result<Config, CommandError> {
     let flags = flags(layout).into_iter().chain(server_flags(args, None));
     let flags: Vec<_> = flags.map(Into::into).collect();
-    let loaded = config::load(&flags, context.env.iter().cloned()).map_err(CommandError::Ended)?;
+    let loaded = config::Launch::new(&flags, context.env.iter().cloned())
+        .load(datadir::contents)
+        .map_err(CommandError::Ended)?;
     Ok(loaded.config)
 }
 

@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use super::discovery_service;
 use etcd_base::types::origin::Origin;
+use etcd_config::DISCOVERY_SERVICE_NAME;
 use etcd_lifecycle::Contents;
 use etcd_storage::datadir::inspect;
 use etcd_storage::go_etcd_data;
@@ -35,7 +35,7 @@ impl MemberData {
 
     /// Those in `root`, its parent, its siblings and its children. The discovery service is no member.
     pub fn near(root: &Path) -> impl Iterator<Item = Self> {
-        let of_discovery = format!("{}.etcd", discovery_service::NAME);
+        let of_discovery = format!("{DISCOVERY_SERVICE_NAME}.etcd");
         let near = go_etcd_data::near(root).into_iter();
         near.filter(move |dir| !dir.ends_with(&of_discovery)).filter_map(|dir| Self::at(&dir))
     }

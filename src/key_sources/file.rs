@@ -8,10 +8,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use zeroize::Zeroizing;
 
-use crate::KeySource;
 use etcd_base::args::password::trimmed_token;
 use etcd_base::files;
 use etcd_base::files::create_private;
+use etcd_config::KeySource;
 use etcd_storage::encryption::{Cipher, KEY_BYTES, KeyError, MasterKey, WrappedKey};
 
 /// Bytes that are read of a key file, which may be a device without an end.

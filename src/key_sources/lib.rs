@@ -1,4 +1,6 @@
 //! The master keys that the settings can name: key files, systemd credentials and key services.
+//!
+//! `config` says where a key is, and `storage` what a key must do. This crate joins the two.
 
 mod file;
 mod kms;
@@ -6,7 +8,7 @@ mod kms;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::{Encryption, KeySource};
+use etcd_config::{Encryption, KeySource};
 use etcd_storage::encryption::{KeyError, MasterKey, MasterKeys};
 use file::FileKey;
 pub use file::create_key_file;
