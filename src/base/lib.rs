@@ -1,8 +1,9 @@
-//! What every other crate builds on, without any knowledge of a store or a cluster.
+//! What several crates share and none of them owns: common values, and the services of the process.
+//! Nothing here opens a store or speaks to another member.
 //!
 //! | module | job |
 //! |---|---|
-//! | [`types`] | values and pure functions |
+//! | [`types`] | IDs, key ranges, URLs and other shared values; the formats of Go, X.509 and PEM |
 //! | [`args`] | the command-line parser |
 //! | [`files`] | atomic replacement of files, change detection, and access as root |
 //! | [`tasks`] | supervised tasks, and fair turns between them |

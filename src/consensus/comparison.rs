@@ -15,7 +15,7 @@ use etcd_base::tasks::{Stop, until_tick};
 use etcd_base::telemetry::metrics::{IntGauge, Registry};
 use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
 use etcd_base::types::ids::MemberId;
-use etcd_base::types::origin::Origin;
+use etcd_lifecycle::origin::Origin;
 use etcd_lifecycle::{Arrival, Exclusion, Finding, Outvoted, outvoted};
 use etcd_state::{Passwords, Reader, baseline_request};
 

@@ -5,7 +5,7 @@
 
 use super::node::Node;
 use etcd_base::tasks::{Stop, until_tick};
-use etcd_base::types::history::HistoryId;
+use etcd_lifecycle::history::HistoryId;
 use etcd_proto::internal::request::Op;
 use etcd_state::Reader;
 use etcd_state::membership::history_attributes;

@@ -36,9 +36,9 @@ use super::recovery::open_log;
 use super::settings::{Bootstrap, Parts};
 use super::status::{Leadership, Reach, Status};
 use etcd_base::tasks::{Stage, Supervisor};
-use etcd_base::types::history::{HistoryId, Lineage};
 use etcd_base::types::ids::MemberId;
 use etcd_base::types::opaque::Opaque;
+use etcd_lifecycle::history::{HistoryId, Lineage};
 use etcd_lifecycle::{Departure, Witness};
 use etcd_state::Reader;
 

@@ -4,8 +4,8 @@ use tokio::time::sleep;
 
 use crate::record::{self, Record};
 use crate::{POLL_INTERVAL, Pod, RETRY, is_surplus, quiet_log};
-use etcd_base::types::history::{History, HistoryId};
 use etcd_consensus::{Change, Member, Node};
+use etcd_lifecycle::history::{History, HistoryId};
 use etcd_lifecycle::{LogEnd, Recovery, Source};
 
 impl Pod {

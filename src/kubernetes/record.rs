@@ -7,7 +7,7 @@ use crate::api::{Changes, Object};
 use crate::used_restores::{self, Recorded};
 use crate::{Pod, is_surplus, recovery};
 use etcd_base::files::parent;
-use etcd_base::types::history::{History, HistoryId, Lineage};
+use etcd_lifecycle::history::{History, HistoryId, Lineage};
 use etcd_lifecycle::{ClusterRecord, LogEnd, Recovery, Step};
 
 const HISTORY: &str = "history";

@@ -3,7 +3,7 @@
 use crate::Pod;
 use crate::record::{self, forget_command, new_cas_command, recover_command, withdraw_command};
 use crate::recovery::restored_dir;
-use etcd_base::types::history::History;
+use etcd_lifecycle::history::History;
 use etcd_lifecycle::{CaWait, ClusterRecord, Facts, Obstacle, PodWait};
 
 pub(crate) fn describe(pod: &Pod, wait: &PodWait, facts: &Facts) -> String {

@@ -3,9 +3,9 @@
 use super::damage::Damage;
 use super::departure::Departure;
 use super::record::Exclusion;
-use etcd_base::types::history::{History, Lineage};
+use crate::history::{History, Lineage};
+use crate::origin::Origin;
 use etcd_base::types::identity::Identity;
-use etcd_base::types::origin::Origin;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Contents {

@@ -91,8 +91,8 @@ fn check_is_safe(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::history::Lineage;
     use crate::{Contents, Flags, ListedMember, Step, Store, decide};
-    use etcd_base::types::history::Lineage;
     use etcd_base::types::identity::Identity;
     use etcd_base::types::ids::ClusterId;
     use etcd_base::types::url::Url;

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use etcd_base::types::history::{History, HistoryId};
+use crate::history::{History, HistoryId};
 
 /// A forgotten `--force-new-cluster` can force a store again and again.
 const MAX_REMEMBERED: usize = 16;

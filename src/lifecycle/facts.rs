@@ -6,7 +6,7 @@ use super::contents::Contents;
 use super::peers::{ListedCluster, ListedMember, Standing, Survey};
 use super::pod::PodFacts;
 use super::refusal::{JoinError, MemberFileError, Obstacle, Refusal};
-use etcd_base::types::history::{History, HistoryId};
+use crate::history::{History, HistoryId};
 use etcd_base::types::identity::Identity;
 use etcd_base::types::ids::MemberId;
 use etcd_base::types::url::Url;

@@ -11,9 +11,9 @@ use super::facts::{Facts, OpenStore};
 use super::peers::Standing;
 use super::refusal::{Doubt, Refusal};
 use super::step::Step;
-use etcd_base::types::history::History;
+use crate::history::History;
+use crate::origin::Origin;
 use etcd_base::types::ids::MemberId;
-use etcd_base::types::origin::Origin;
 
 /// The members beside which this one resumes in spite of `--force-new-cluster`; `None` if it forces.
 pub(super) fn resumes_beside(facts: &Facts) -> Rule<Option<Vec<MemberId>>> {

@@ -14,7 +14,7 @@ use super::peers::{ListedMember, Standing, Starting, Survey};
 use super::record::Witness;
 use super::refusal::{JoinError, Refusal};
 use super::step::{Note, Step, Wait};
-use etcd_base::types::history::History;
+use crate::history::History;
 use etcd_base::types::identity::Identity;
 
 /// What the other members say of a former store.

@@ -1,6 +1,7 @@
 //! The rules of a member's life, as pure functions: `decide` chooses the next step of a start, and
 //! [`HistoryRecord::conflict_with`] says whether two members that meet may work together.
 //! [`Trail`], [`Content`] and [`Processes`] show members that differ, and [`outvoted`] which one stops.
+//! [`history`] and [`origin`] hold what a store remembers for these rules.
 //!
 //! `etcd-cluster` gathers the [`Facts`], and the daemon carries out each [`Step`]. The tests in
 //! `search` play every short life of a cluster through these functions.
@@ -15,9 +16,11 @@ mod facts;
 mod first_start;
 mod forcing;
 mod former_store;
+pub mod history;
 mod incarnation;
 mod meeting;
 mod new_cluster;
+pub mod origin;
 mod peers;
 mod pod;
 mod processes;

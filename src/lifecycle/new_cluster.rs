@@ -2,8 +2,8 @@
 
 use super::contents::Contents;
 use super::record::Witness;
-use etcd_base::types::history::History;
-use etcd_base::types::origin::Origin;
+use crate::history::History;
+use crate::origin::Origin;
 
 /// Whether a release that keeps an origin has bootstrapped or restored the cluster, or is about to.
 /// A member without data goes by its `witness`, which an earlier release does not give.
@@ -20,7 +20,7 @@ pub fn is_new_cluster(contents: &Contents, witness: Option<&Witness>, bootstraps
 mod tests {
     use super::*;
     use crate::Store;
-    use etcd_base::types::history::Lineage;
+    use crate::history::Lineage;
     use etcd_base::types::identity::Identity;
     use etcd_base::types::ids::{ClusterId, MemberId};
 

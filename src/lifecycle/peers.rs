@@ -3,10 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::record::Witness;
+use crate::history::{History, Lineage};
+use crate::origin::Origin;
 use etcd_base::types::go_formats::nil_as_empty;
-use etcd_base::types::history::{History, Lineage};
 use etcd_base::types::ids::{ClusterId, MemberId};
-use etcd_base::types::origin::Origin;
 use etcd_base::types::url::Url;
 
 /// A member in the list that the peer port serves.

@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::departure::Departure;
 use super::incarnation::{self, supersedes};
-use etcd_base::types::history::{History, HistoryId, Lineage};
+use crate::history::{History, HistoryId, Lineage};
+use crate::origin::Origin;
 use etcd_base::types::identity::Identity;
 use etcd_base::types::ids::MemberId;
-use etcd_base::types::origin::Origin;
 
 /// The contents of `member/history`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::peers::ListedCluster;
-use etcd_base::types::history::HistoryId;
+use crate::history::HistoryId;
 use etcd_base::types::ids::MemberId;
 use etcd_base::types::url::Url;
 

@@ -7,7 +7,7 @@ use super::pod::PodWait;
 use super::record::Witness;
 use super::refusal::{JoinError, Obstacle, Refusal};
 use super::repair::Repair;
-use etcd_base::types::history::History;
+use crate::history::History;
 use etcd_base::types::identity::Identity;
 use etcd_base::types::ids::MemberId;
 use etcd_base::types::url::Url;

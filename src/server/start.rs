@@ -27,7 +27,6 @@ use etcd_base::tasks::Supervisor;
 use etcd_base::telemetry::metrics::Registry;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::ids::{MemberId, RequestIds};
-use etcd_base::types::origin::Origin;
 use etcd_cluster::maintenance::{
     AutoCompaction, CorruptionChecker, CorruptionCheckerParts, CrlExchange, CrlExchangeParts,
     DefragmentParts, Defragmenter, DiskParts, DiskWatch, NearQuota, NearQuotaParts, QuotaWatch,
@@ -40,6 +39,7 @@ use etcd_config::Config;
 use etcd_consensus::lessor::{Lessor, LessorParts};
 use etcd_consensus::{self as consensus, Node, PeerIdentity, Settings};
 use etcd_kubernetes::Pod;
+use etcd_lifecycle::origin::Origin;
 use etcd_net::transport::{Credentials, Inherited};
 use etcd_snapshot::attachment_source::AttachmentSource;
 use etcd_state::Reader;

@@ -5,10 +5,10 @@ use std::sync::atomic::AtomicBool;
 use crate::contents::Contents;
 use crate::error::SnapshotError;
 use crate::fill::{fill, metadata, open};
-use etcd_base::types::history::HistoryId;
 use etcd_base::types::ids::MemberId;
 use etcd_consensus::{Founding, RestorePoint};
 use etcd_lifecycle::RecoveryPlan;
+use etcd_lifecycle::history::HistoryId;
 use etcd_state::StateMetadata;
 use etcd_storage::new_data_dir::NewDataDir;
 

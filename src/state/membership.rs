@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use prost::Message;
 
 use super::persistence::changes::Changes;
-use etcd_base::types::history::HistoryId;
 use etcd_base::types::ids::MemberId;
+use etcd_lifecycle::history::HistoryId;
 use etcd_proto::internal::MemberAttributes;
 use etcd_storage::engine::Space;
 

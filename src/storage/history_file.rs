@@ -66,9 +66,9 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use etcd_base::types::history::{History, HistoryId};
     use etcd_base::types::identity::Identity;
     use etcd_base::types::ids::{ClusterId, MemberId};
+    use etcd_lifecycle::history::{History, HistoryId};
 
     #[test]
     fn a_record_reads_back_unless_it_is_damaged() {

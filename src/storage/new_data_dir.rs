@@ -22,8 +22,8 @@ use super::location_mark;
 use super::scratch::ScratchFile;
 use etcd_base::files;
 use etcd_base::types::identity::Identity;
-use etcd_base::types::origin::Origin;
 use etcd_lifecycle::HistoryRecord;
+use etcd_lifecycle::origin::Origin;
 
 /// Name of the staging directory: inside the target if that exists, otherwise a suffix of the
 /// target's name.

@@ -1,4 +1,7 @@
-//! Types and pure functions that all layers share; no I/O.
+//! Values and pure functions that several crates share; no I/O.
+//!
+//! The formats of certificates and keys (`certificate`, `der`, `keys`, `pem` and `signatures`) are
+//! here, and not in `pki`, because TLS in `net` and the login tokens in `state` need them too.
 
 pub mod byte_size;
 pub mod certificate;
@@ -11,7 +14,6 @@ pub mod fuzz;
 pub mod go_formats;
 pub mod hash;
 pub mod hex;
-pub mod history;
 pub mod hosts;
 pub mod identity;
 pub mod ids;
@@ -19,7 +21,6 @@ pub mod jwt_settings;
 pub mod keys;
 pub mod method;
 pub mod opaque;
-pub mod origin;
 pub mod pem;
 pub mod phrase;
 pub mod pki_files;

@@ -4,9 +4,9 @@
 use std::path::{Path, PathBuf};
 
 use etcd_base::files;
-use etcd_base::types::history::HistoryId;
 use etcd_config::Config;
 use etcd_lifecycle::AwaitedRecovery;
+use etcd_lifecycle::history::HistoryId;
 
 pub fn awaited_recovery_file(member_file: &Path) -> PathBuf {
     member_file.with_file_name("awaits-recovery")

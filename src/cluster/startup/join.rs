@@ -9,10 +9,10 @@ use super::programs::is_go_etcd;
 use super::repair_messages::DEFAULTS_3_3_PATH;
 use super::resolve::resolve;
 use etcd_base::types::ids::{ClusterId, MemberId};
-use etcd_base::types::origin::Origin;
 use etcd_base::types::url::Url;
 use etcd_base::types::version::{self, Minor};
 use etcd_config::{Config, InitialMember};
+use etcd_lifecycle::origin::Origin;
 use etcd_lifecycle::{JoinError, ListedCluster, ListedMember, Refusal};
 
 impl Inquiry<'_> {

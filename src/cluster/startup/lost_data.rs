@@ -4,11 +4,11 @@
 use std::path::Path;
 
 use etcd_base::files::{Reading, pinned};
-use etcd_base::types::history::History;
 use etcd_base::types::identity::Identity;
 use etcd_base::types::url::Url;
 use etcd_config::Config;
 use etcd_lifecycle::HistoryRecord;
+use etcd_lifecycle::history::History;
 use etcd_storage::StorageError;
 use etcd_storage::datadir::{DataDir, as_owner};
 use etcd_storage::encryption::MasterKeys;

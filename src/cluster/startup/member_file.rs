@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf, absolute};
 
 use etcd_base::files::{self, Access, Replacement};
 use etcd_base::tasks::{Stage, Supervisor, until_tick};
-use etcd_base::types::history::HistoryId;
 use etcd_base::types::identity::Identity;
 use etcd_base::types::ids::{ClusterId, MemberId};
 use etcd_config::{Config, MemberFile, RecordedMember};
 use etcd_consensus::Node;
+use etcd_lifecycle::history::HistoryId;
 use etcd_lifecycle::{MemberFileError, Remembered};
 use etcd_storage::datadir::{is_same, may_hold_data};
 

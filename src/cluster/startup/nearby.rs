@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use etcd_base::types::origin::Origin;
 use etcd_config::DISCOVERY_SERVICE_NAME;
 use etcd_lifecycle::Contents;
+use etcd_lifecycle::origin::Origin;
 use etcd_storage::datadir::inspect;
 use etcd_storage::go_etcd_data;
 

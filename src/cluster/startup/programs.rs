@@ -12,13 +12,13 @@ use tokio::time::sleep;
 
 use super::probe::{self, Dialer};
 use super::repair_messages::STANDING_PATH;
-use etcd_base::types::history::History;
 use etcd_base::types::identity::Identity;
 use etcd_base::types::ids::MemberId;
 use etcd_base::types::url::Url;
 use etcd_config::Config;
 use etcd_consensus::Member;
 use etcd_lifecycle::Standing;
+use etcd_lifecycle::history::History;
 use etcd_net::transport::Credentials;
 
 /// `POST` takes the caller's [`Prepared`] and yields the receiver's, while that one waits.

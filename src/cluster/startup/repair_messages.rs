@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use etcd_base::types::history::HistoryId;
+use etcd_lifecycle::history::HistoryId;
 
 /// `GET` yields a [`etcd_lifecycle::Standing`].
 pub const STANDING_PATH: &str = "/members/standing";

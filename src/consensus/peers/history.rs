@@ -19,10 +19,10 @@ use crate::settings::{Bootstrap, Parts};
 use etcd_base::tasks::Supervisor;
 use etcd_base::telemetry::metrics::IntCounter;
 use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
-use etcd_base::types::history::{History, HistoryId, Lineage};
 use etcd_base::types::identity::Identity;
 use etcd_base::types::ids::MemberId;
 use etcd_base::types::opaque::Opaque;
+use etcd_lifecycle::history::{History, HistoryId, Lineage};
 use etcd_lifecycle::{
     Beginning, Caller, Conflict, Departure, Exclusion, HistoryRecord, Roster, Witness, supersedes,
 };

@@ -1,11 +1,11 @@
 //! Every combination of facts, against what must never follow from them.
 
 use super::*;
+use crate::history::{History, HistoryId, Lineage};
 use crate::{
     ClusterRecord, Damage, Doubt, Failure, Flags, Initial, ListedMember, PodFacts, PodStage,
     Recovery, Remembered, RestoreProgress, Standing, Store, Survey,
 };
-use etcd_base::types::history::{History, HistoryId, Lineage};
 use etcd_base::types::identity::Identity;
 use etcd_base::types::ids::{ClusterId, MemberId};
 use etcd_base::types::url::Url;

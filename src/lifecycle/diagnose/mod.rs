@@ -8,7 +8,7 @@ use super::peers::{ListedMember, Standing, Survey};
 use super::record::Exclusion;
 use super::refusal::Obstacle;
 use super::repair::{Cause, Contact, Entry, Repair};
-use etcd_base::types::history::History;
+use crate::history::History;
 use etcd_base::types::ids::{ClusterId, MemberId};
 use etcd_base::types::url::Url;
 

@@ -1,8 +1,8 @@
 //! Tests of the repair that member 1 of three chooses.
 
 use super::*;
+use crate::history::{HistoryId, Lineage};
 use crate::{Contents, Flags, Remembered};
-use etcd_base::types::history::{HistoryId, Lineage};
 use etcd_base::types::identity::Identity;
 
 const OURS: &str = "7 1=a 2=b 3=c";

@@ -2,9 +2,9 @@
 
 use super::incarnation::supersedes;
 use super::record::{HistoryRecord, Witness};
-use etcd_base::types::history::{History, Lineage};
+use crate::history::{History, Lineage};
+use crate::origin::Origin;
 use etcd_base::types::ids::MemberId;
-use etcd_base::types::origin::Origin;
 
 /// What a call says of its caller. It may have been signed long before it arrives.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -83,8 +83,8 @@ pub(super) fn next_step(facts: &Facts, pod: &PodFacts, cas: &CaFacts) -> Rule<St
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::history::HistoryId;
     use crate::{ClusterRecord, Flags, PodStage, RestoreProgress, decide};
-    use etcd_base::types::history::HistoryId;
 
     #[test]
     fn a_pod_with_go_data_creates_cas_only_after_the_others_have_had_their_time() {

@@ -12,9 +12,9 @@ use super::facts::Facts;
 use super::peers::Standing;
 use super::refusal::Obstacle;
 use super::step::{Note, Step, Wait};
+use crate::history::{History, HistoryId};
+use crate::origin::Origin;
 pub use cas::{CaFacts, CaWait, CopyStamp};
-use etcd_base::types::history::{History, HistoryId};
-use etcd_base::types::origin::Origin;
 use etcd_base::types::url::Url;
 pub use running::RunningMember;
 

@@ -5,8 +5,8 @@ use std::ops::ControlFlow::Continue;
 
 use super::{ClusterRecord, PodFacts, PodWait, report, wait};
 use crate::decide::{Rule, known};
+use crate::history::{History, HistoryId};
 use crate::{Facts, Step};
-use etcd_base::types::history::{History, HistoryId};
 
 #[derive(Clone, Debug)]
 pub struct RunningMember {

@@ -7,10 +7,10 @@ use super::facts::Facts;
 use super::peers::{ListedMember, Position, Standing, Survey};
 use super::record::HistoryRecord;
 use super::refusal::MemberFileError;
-use etcd_base::types::history::{History, HistoryId};
+use crate::history::{History, HistoryId};
+use crate::origin::Origin;
 use etcd_base::types::identity::Identity;
 use etcd_base::types::ids::MemberId;
-use etcd_base::types::origin::Origin;
 use etcd_base::types::url::Url;
 
 /// How many replaced histories a store remembers. Every peer call carries them.

@@ -1,11 +1,11 @@
 //! Tries every state of three voters and a standby, with each source, on a voter and on the standby.
 
 use super::*;
+use crate::history::Lineage;
 use crate::{
     Cause, Contents, Entry, Flags, Note, OpenStore, Remembered, Repair, Step, Store, decide,
     diagnose,
 };
-use etcd_base::types::history::Lineage;
 use etcd_base::types::ids::ClusterId;
 
 const OLD: HistoryId = HistoryId(7);

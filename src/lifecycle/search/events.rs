@@ -6,8 +6,8 @@ use super::pods::{ACCIDENTS_OF_CAS, Markers};
 use super::properties::Checked;
 use super::raft::Proposal;
 use super::world::{Bug, Disk, Group, Setup, Snapshot, World};
+use crate::history::History;
 use crate::{Contents, MemberDir, Remains};
-use etcd_base::types::history::History;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Accident {

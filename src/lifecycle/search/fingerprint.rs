@@ -7,11 +7,11 @@ use super::entries::Entries;
 use super::properties::Exception;
 use super::world::{Disk, Line, Log, MAX_MACHINES, Machine, Setup, World, machine_of, member_id};
 use crate::Recovery;
+use crate::history::{History, Lineage};
 use crate::incarnation::FIRST_COUNTED;
-use etcd_base::types::history::{History, Lineage};
+use crate::origin::Origin;
 use etcd_base::types::identity::Identity;
 use etcd_base::types::ids::MemberId;
-use etcd_base::types::origin::Origin;
 
 /// Writes a state with its machines in `order`, and its numbers renamed by first use.
 struct Writer {

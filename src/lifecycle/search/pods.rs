@@ -7,11 +7,11 @@ use super::properties::{Checked, Violation};
 use super::raft::Proposal;
 use super::starts::MAX_STEPS;
 use super::world::{Bug, Disk, Group, Log, Setup, Snapshot, World, machine_of};
+use crate::history::{History, HistoryId};
 use crate::{
     ApiFailure, CaFacts, ClusterRecord, CopyStamp, Facts, LogEnd, PodFacts, PodStage, Recovery,
     RestoreProgress, RunningMember, Step, decide,
 };
-use etcd_base::types::history::{History, HistoryId};
 
 /// The accidents that change what the rules for the CAs read.
 pub(super) const ACCIDENTS_OF_CAS: [Accident; 6] = [

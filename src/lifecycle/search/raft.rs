@@ -5,8 +5,8 @@ use super::world::{
     Bug, Disk, Group, Line, Log, MAX_MACHINES, MemberFile, Seat, Setup, Stored, World, machine_of,
     member_id,
 };
+use crate::history::{History, HistoryId};
 use crate::{Caller, Conflict, Roster, is_surplus};
-use etcd_base::types::history::{History, HistoryId};
 use etcd_base::types::identity::Identity;
 use etcd_base::types::ids::MemberId;
 

@@ -4,8 +4,8 @@ use super::properties::{Checked, Violation};
 use super::raft::Proposal;
 use super::starts::{URLS, listed};
 use super::world::{Bug, Disk, Group, Line, Seat, Stored, World};
+use crate::history::HistoryId;
 use crate::{Departure, Objection, Position, RecoveryFacts, plan_recovery};
-use etcd_base::types::history::HistoryId;
 use etcd_base::types::ids::MemberId;
 
 /// Beyond the revision of every snapshot.

@@ -3,7 +3,7 @@
 use super::properties::{Checked, Violation};
 use super::world::{Bug, Disk, Group, Setup, World};
 use crate::Starting;
-use etcd_base::types::history::History;
+use crate::history::History;
 use etcd_base::types::ids::MemberId;
 
 /// A member may learn of its former store in one round, and see the others' quorum in the next.

@@ -5,12 +5,12 @@ use super::raft::Proposal;
 use super::world::{
     Bug, Disk, Group, Line, Log, Seat, Setup, Stored, World, founder, machine_of, member_id,
 };
+use crate::history::{History, HistoryId};
 use crate::{
     Beginning, Contents, Damage, Entry, Facts, Failure, Flags, HistoryRecord, Initial, JoinError,
     ListedCluster, ListedMember, Obstacle, OpenStore, Remains, Remembered, Repair, RestoreProgress,
     Source, Standing, Step, Store, Survey, Witness, decide, diagnose,
 };
-use etcd_base::types::history::{History, HistoryId};
 use etcd_base::types::identity::Identity;
 use etcd_base::types::ids::MemberId;
 use etcd_base::types::url::{Scheme, Url};

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use super::entries::Entries;
 use super::events::Accident;
 use super::pods::{Markers, Release};
+use crate::history::HistoryId;
+use crate::origin::Origin;
 use crate::{Caller, ClusterRecord, HistoryRecord};
-use etcd_base::types::history::HistoryId;
 use etcd_base::types::identity::Identity;
 use etcd_base::types::ids::{ClusterId, MemberId};
-use etcd_base::types::origin::Origin;
 
 pub(super) const MAX_MACHINES: usize = 5;
 

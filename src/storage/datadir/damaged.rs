@@ -11,7 +11,7 @@ use crate::damage::is_marked;
 use crate::disk_space::{FreeSpace, Space};
 use crate::generations::valid_number;
 use crate::history_file::HistoryFile;
-use etcd_base::types::history::History;
+use etcd_lifecycle::history::History;
 use etcd_lifecycle::{Damage, Exclusion, HistoryRecord};
 
 /// Verifies the files of a store that only a start reads. Each is replaced atomically, so this works

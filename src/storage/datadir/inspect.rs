@@ -8,8 +8,8 @@ use super::{StorageError, damaged, first_start, go_data_dir, headers, list};
 use crate::damage::is_marked;
 use crate::history_file::HistoryFile;
 use crate::{new_data_dir, proxy_dir, wal};
-use etcd_base::types::history::History;
 use etcd_base::types::identity::Identity;
+use etcd_lifecycle::history::History;
 use etcd_lifecycle::{Contents, HistoryRecord, MemberDir, Remains, Store};
 
 /// Only reads, and needs neither the lock nor the encryption key.

@@ -17,8 +17,8 @@ use crate::history_file::HistoryFile;
 use crate::new_data_dir::STAGING;
 use etcd_base::failpoint::{self, Point};
 use etcd_base::files::{self, AsOwner, Reading};
-use etcd_base::types::history::{History, HistoryId};
 use etcd_lifecycle::HistoryRecord;
+use etcd_lifecycle::history::{History, HistoryId};
 
 /// Empty until a store is built, and then its history and its source.
 const REQUEST: &str = "request";

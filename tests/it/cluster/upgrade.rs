@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
+use etcd::lifecycle::history::HistoryId;
 use etcd::storage::history_file::HistoryFile;
-use etcd::types::history::HistoryId;
 
 use super::linearizability::Workload;
 use crate::support::cluster::requests::{move_leader, put};

@@ -9,13 +9,13 @@ use crate::machine::Machine;
 use crate::machine::systemctl;
 use crate::report::Report;
 use etcd_base::args::{Flag, flags};
-use etcd_base::types::history::HistoryId;
-use etcd_base::types::origin::Origin;
 use etcd_cluster::renewal::TrustUpdater;
 use etcd_cluster::startup::awaited_recovery_file;
 use etcd_command::Command;
 use etcd_config::MemberFile;
 use etcd_installation::{Advice, CertTask};
+use etcd_lifecycle::history::HistoryId;
+use etcd_lifecycle::origin::Origin;
 use etcd_pki::certs::{
     CertError, Key, Layout, New, Owner, Pki, Purpose, RevocationList, SavedTrust, Side, Step,
     certificates_in, read, rename, set_cas_aside, write_all,

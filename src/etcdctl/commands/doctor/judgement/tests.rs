@@ -6,9 +6,9 @@ use super::super::hashes::{Hash, Hashes};
 use super::super::probe::Port;
 use super::*;
 use etcd_base::telemetry::metrics::Metrics;
-use etcd_base::types::history::{History, Lineage};
 use etcd_base::types::url::Url;
 use etcd_lifecycle::Standing;
+use etcd_lifecycle::history::{History, Lineage};
 use etcd_pki::certs::CertificateInfo;
 use etcd_proto::etcdserverpb::{Member, ResponseHeader, StatusResponse};
 

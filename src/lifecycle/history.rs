@@ -9,7 +9,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::ids::MemberId;
+use etcd_base::types::ids::MemberId;
 
 /// The random ID of a history. Text form is unpadded lower-case hex.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -5,8 +5,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::history::{History, HistoryId};
-use super::ids::{ClusterId, MemberId};
+use crate::history::{History, HistoryId};
+use etcd_base::types::ids::{ClusterId, MemberId};
 
 /// What a store held before its first entry. A store that joins takes the origin of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
