@@ -1,6 +1,6 @@
 //! The commands of `etcd` that administer a machine and its certificates.
 //!
-//! [`daemon`] lists every command of `etcd`. [`cert`] works on a certificate directory, [`machine`]
+//! [`daemon`] lists every command of `etcd`. [`cert`] works on a certificate directory, `machine`
 //! changes a machine's part in a cluster, [`config`] shows and changes its settings, and
 //! [`preflight`] checks whether it can replace a Go etcd. `etcdctl doctor` reuses their checks.
 //!
@@ -25,7 +25,7 @@ mod flags;
 mod handler;
 pub mod key_advice;
 pub mod label_pods;
-pub mod machine;
+mod machine;
 pub mod preflight;
 pub mod reload;
 mod report;

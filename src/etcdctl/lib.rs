@@ -13,7 +13,7 @@ mod help_3_7;
 mod print;
 mod progress;
 mod session;
-pub mod undo;
+mod undo;
 mod v2;
 
 use std::ffi::OsString;

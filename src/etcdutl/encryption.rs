@@ -12,7 +12,7 @@ pub const KEY: Flag<String> = Flag::new(
     "encryption-key",
     "master key of the data directory: a key file, credential:NAME or kms:SOCKET",
 );
-pub const OLD_KEYS: Flag<Vec<String>> =
+pub(crate) const OLD_KEYS: Flag<Vec<String>> =
     Flag::new("encryption-old-keys", "previous master keys, used only for decryption");
 pub const IDENTITY: Flag<Vec<String>> =
     Flag::new("identity", "files with the age private keys of an encrypted backup");

@@ -10,13 +10,13 @@ pub(crate) mod leave;
 pub(crate) mod local_member;
 pub(crate) mod master_key;
 pub(crate) mod member;
-pub mod new_cluster;
+pub(crate) mod new_cluster;
 pub(crate) mod other_member;
 pub(crate) mod policy;
 pub(crate) mod prepare;
 #[cfg(feature = "tools")]
 pub(crate) mod recovery;
-pub mod rejoin;
+pub(crate) mod rejoin;
 pub(crate) mod settings;
 pub(crate) mod systemctl;
 pub(crate) mod voters;

@@ -11,14 +11,14 @@ use etcd_command::format::json::{Object, Switch, array, text};
 use etcd_command::format::{Format, json, table};
 use etcd_proto::etcdserverpb::{DowngradeInfo, HashKvResponse, StatusResponse};
 
-pub use etcd_base::types::byte_size::byte_size as size;
+pub(crate) use etcd_base::types::byte_size::byte_size as size;
 
 #[derive(Debug)]
 pub(crate) struct ServerStatus {
-    pub endpoint: String,
-    pub status: StatusResponse,
+    pub(crate) endpoint: String,
+    pub(crate) status: StatusResponse,
     /// When the server's certificate expires, such as "in 29 days"; `None` without TLS.
-    pub expiry: Option<String>,
+    pub(crate) expiry: Option<String>,
 }
 
 /// A column of `endpoint status`: the first release that has it, its header, and its cell.

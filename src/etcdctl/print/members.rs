@@ -13,11 +13,11 @@ use etcd_proto::etcdserverpb::{Member, MemberListResponse, ResponseHeader};
 
 /// The response to a membership change, and the sentence that the simple format prints for it.
 pub(crate) struct Change<'a, M> {
-    pub response: &'a M,
-    pub header: Option<&'a ResponseHeader>,
-    pub member: Option<&'a Member>,
-    pub members: &'a [Member],
-    pub sentence: String,
+    pub(crate) response: &'a M,
+    pub(crate) header: Option<&'a ResponseHeader>,
+    pub(crate) member: Option<&'a Member>,
+    pub(crate) members: &'a [Member],
+    pub(crate) sentence: String,
 }
 
 pub(crate) fn change<M: Message>(

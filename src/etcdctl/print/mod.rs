@@ -23,13 +23,13 @@ use etcd_proto::etcdserverpb::{
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Output {
-    pub format: Format,
+    pub(crate) format: Format,
     /// The etcdctl release whose output layout is used, whatever the server's version.
-    pub level: Level,
+    pub(crate) level: Level,
     /// Print keys and values as `\xNN` escapes.
-    pub hex: bool,
+    pub(crate) hex: bool,
     /// Print values without their keys.
-    pub value_only: bool,
+    pub(crate) value_only: bool,
 }
 
 impl Output {
@@ -48,10 +48,10 @@ impl From<Format> for Output {
 /// One endpoint's result in `endpoint health`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Health {
-    pub endpoint: String,
-    pub healthy: bool,
-    pub took: String,
-    pub error: String,
+    pub(crate) endpoint: String,
+    pub(crate) healthy: bool,
+    pub(crate) took: String,
+    pub(crate) error: String,
 }
 
 pub(crate) enum KvResponse<'a> {

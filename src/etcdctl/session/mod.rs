@@ -3,7 +3,7 @@
 pub(crate) mod client_log;
 pub(crate) mod connection_hints;
 pub(crate) mod resume;
-pub mod settings;
+pub(crate) mod settings;
 
 use std::io::{BufRead, IsTerminal, Write};
 use std::path::{Path, PathBuf};

@@ -22,10 +22,10 @@ use etcd_base::types::range::KeyRange;
 use etcd_net::client::Client;
 use etcd_proto::mvccpb::KeyValue;
 
-pub use write::apply;
+pub(crate) use write::apply;
 
 #[derive(Debug, thiserror::Error)]
-pub enum UndoError {
+pub(crate) enum UndoError {
     #[error("cannot {what}: {}", status.message())]
     Rpc { what: &'static str, status: Box<Status> },
     #[error(transparent)]
@@ -72,19 +72,19 @@ pub enum UndoError {
 }
 
 /// The client and the options of an undo.
-pub struct Undo {
-    pub client: Client,
+pub(crate) struct Undo {
+    pub(crate) client: Client,
     /// The timeout of one request.
-    pub timeout: Duration,
-    pub range: KeyRange,
+    pub(crate) timeout: Duration,
+    pub(crate) range: KeyRange,
     /// Whether keys that conflict are overwritten.
-    pub force: bool,
+    pub(crate) force: bool,
     /// Whether keys whose lease has ended are restored, without a lease.
-    pub restore_expired: bool,
+    pub(crate) restore_expired: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Action {
+pub(crate) enum Action {
     Recreate,
     Revert,
     Delete,
@@ -92,8 +92,8 @@ pub enum Action {
 
 /// A key whose current state differs from its earlier one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Change {
-    pub key: Bytes,
+pub(crate) struct Change {
+    pub(crate) key: Bytes,
     /// The earlier value and lease; `None` if the key did not exist.
     wanted: Option<(Bytes, i64)>,
     /// The key's mod revision when the plan was made; 0 if it did not exist.
@@ -104,9 +104,9 @@ pub struct Change {
     is_first: bool,
     /// Whether the write would overwrite something that is not part of what is undone, or put the key
     /// on a live lease or take it off one.
-    pub is_conflict: bool,
+    pub(crate) is_conflict: bool,
     /// Whether the earlier lease has ended.
-    pub is_expired: bool,
+    pub(crate) is_expired: bool,
 }
 
 impl Change {
@@ -123,7 +123,7 @@ impl Change {
         }
     }
 
-    pub fn action(&self) -> Action {
+    pub(crate) fn action(&self) -> Action {
         match (&self.wanted, self.seen) {
             (None, _) => Action::Delete,
             (Some(_), 0) => Action::Recreate,
@@ -145,7 +145,7 @@ impl Change {
 
 /// Why a key is left as it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reason {
+pub(crate) enum Reason {
     Conflict,
     Expired,
     /// The cluster refuses a request with its value.
@@ -154,38 +154,38 @@ pub enum Reason {
 
 /// Where the earlier state is from.
 #[derive(Clone, Copy)]
-pub enum Origin {
+pub(crate) enum Origin {
     /// The cluster's history, before the newest deletion.
     Deletion,
     History,
     Archive,
 }
 
-pub struct Plan {
-    pub origin: Origin,
+pub(crate) struct Plan {
+    pub(crate) origin: Origin,
     /// The revision to which the keys are reverted.
-    pub revision: i64,
+    pub(crate) revision: i64,
     /// That revision in the archive, if the archive was used.
-    pub point: Option<Point>,
+    pub(crate) point: Option<Point>,
     /// A later revision whose deletions were taken for an earlier run of this undo.
-    pub undone_by: Option<i64>,
+    pub(crate) undone_by: Option<i64>,
     /// The changes to make. They are sorted by key, as is `left`.
-    pub changes: Vec<Change>,
-    pub left: Vec<(Bytes, Reason)>,
+    pub(crate) changes: Vec<Change>,
+    pub(crate) left: Vec<(Bytes, Reason)>,
 }
 
 /// What [`apply`] has done so far.
 #[derive(Default)]
-pub struct Applied {
+pub(crate) struct Applied {
     /// The number of keys that now have their earlier state.
-    pub changed: usize,
+    pub(crate) changed: usize,
     /// Planned changes that were not made.
-    pub left: Vec<(Bytes, Reason)>,
+    pub(crate) left: Vec<(Bytes, Reason)>,
 }
 
 /// Plans the changes that revert the keys to `target`. Without a target, plans to revert the newest
 /// deletion among them that is not itself an undo.
-pub async fn plan(
+pub(crate) async fn plan(
     undo: &Undo,
     target: Option<Target>,
     archive: Option<&Source>,

@@ -23,7 +23,7 @@ const WHAT: &str = "write the keys";
 /// outcome may be unknown.
 ///
 /// Changes that free space go first, so no quota is exceeded on the way to a result that fits it.
-pub async fn apply(
+pub(crate) async fn apply(
     undo: &Undo,
     mut changes: Vec<Change>,
     applied: &mut Applied,

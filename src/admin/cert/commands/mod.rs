@@ -12,7 +12,7 @@ pub(crate) mod revoke;
 pub(crate) mod rotate_ca;
 pub(crate) mod serve;
 pub(crate) mod setup;
-pub mod status;
+pub(crate) mod status;
 pub(crate) mod token;
 pub(crate) mod verify;
 
