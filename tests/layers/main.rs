@@ -2,6 +2,7 @@
 //! crate, and which files may use some libraries and etcd's error texts.
 
 mod bindings;
+mod crates;
 mod vocabulary;
 
 use std::path::{Path, PathBuf};
@@ -32,9 +33,6 @@ const LOWER_MODULES: [(&str, &[&str]); 5] = [
     ("state/logins/", &["logins"]),
 ];
 
-/// A larger crate takes too long to compile after an edit.
-const MAX_CRATE_LINES: usize = 30_000;
-
 /// The prefix of etcd's error texts, and the paths that may contain it outside tests: the API, and
 /// the tools that recognise these errors.
 const WIRE: (&str, [&str; 3]) = ("etcdserver: ", ["api/errors/", "command/", "etcdctl/"]);
@@ -59,24 +57,6 @@ fn no_file_breaks_a_rule() {
         violations.extend(check(name, &fs::read_to_string(&path).unwrap()));
     }
     assert!(violations.is_empty(), "{}", violations.join("\n"));
-}
-
-#[test]
-fn every_crate_is_small_and_in_the_diagram() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let diagram = fs::read_to_string(root.join("docs/internals/crates.svg")).unwrap();
-    let dirs = fs::read_dir(root.join("src")).unwrap().map(|entry| entry.unwrap().path());
-    let crates: Vec<PathBuf> = dirs.filter(|dir| dir.join("Cargo.toml").exists()).collect();
-    assert!(crates.len() > 10, "{crates:?}");
-    for dir in crates {
-        let name = dir.file_name().unwrap().to_str().unwrap();
-        assert!(diagram.contains(&format!(">{name}<")), "the diagram lacks {name}");
-        let mut files = Vec::new();
-        rust_files(&dir, &mut files).unwrap();
-        let lines = files.iter().map(|file| fs::read_to_string(file).unwrap().lines().count());
-        let lines: usize = lines.sum();
-        assert!(lines <= MAX_CRATE_LINES, "{name} has {lines} lines: split it");
-    }
 }
 
 #[test]
