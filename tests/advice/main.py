@@ -2,35 +2,32 @@
 that each fault goes away, and that the quorum and all acknowledged writes remain."""
 
 import argparse
-import os
-import signal
+import itertools
 import sys
 import textwrap
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 from cluster import Cluster
-from hosts import Failure, make_network
+from hosts import Failure, Host, set_up_namespaces
 from scenarios import SAMPLE, SCENARIOS
 from setups import SETUPS
 
 # The hosts of the packages' tests are ended after 900 s.
 MAX_CLUSTER_AGE = 500
+SUBNETS = itertools.count(1)
 
 
 def make_parser() -> argparse.ArgumentParser:
     lines = ["setups:", *(f"  {name:22}{setup.__doc__}" for name, setup in SETUPS.items())]
     lines += ["scenarios:", *(f"  {name:22}{each.run.__doc__}" for name, each in SCENARIOS.items())]
-    lines += ["ADVICE_TIMEOUT is the number of seconds for which a fact or a command is awaited; 90 by default."]
+    lines += ["HOSTS_TIMEOUT is the number of seconds for which a fact or a command is awaited; 90 by default."]
     parser = argparse.ArgumentParser(
-        prog="tests/advice/run",
-        usage="%(prog)s PROGRAMS [options]",
+        prog="tests/packages/run advice",
         description=__doc__,
         epilog="\n".join(lines),
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    parser.add_argument("programs", metavar="PROGRAMS", help="the folder with etcd, etcdctl and etcdutl")
     parser.add_argument("--sample", action="store_true", help="only a few scenarios in a few setups")
     for flag, names in (("--setups", SETUPS), ("--scenarios", SCENARIOS)):
         parser.add_argument(flag, nargs="+", choices=names, default=list(names), metavar="NAME", help="only these")
@@ -40,7 +37,7 @@ def make_parser() -> argparse.ArgumentParser:
 
 def last_warnings(cluster: Cluster) -> list[str]:
     lines = []
-    for host in cluster.hosts:
+    for host in filter(Host.is_on, cluster.hosts):
         warnings = [line for line in cluster.setup.log(host).splitlines() if '"level":"info"' not in line]
         lines += [f"log of {host.name}: {line[:700]}" for line in warnings[-5:]]
     return lines
@@ -55,7 +52,7 @@ def run_setup(setup: str, names: list[str]) -> list[bool]:
         problem = []
         try:
             if not cluster:
-                cluster = Cluster(Path(os.environ["ADVICE_WORK"]), SETUPS[setup])
+                cluster = Cluster(SETUPS[setup], next(SUBNETS))
                 cluster.prepare(with_members=not SCENARIOS[name].starts_members)
             SCENARIOS[name].check(cluster)
         except Failure as failure:
@@ -75,10 +72,7 @@ def run_setup(setup: str, names: list[str]) -> list[bool]:
 
 def main() -> int:
     options = make_parser().parse_args()
-    # This is the first process of its namespace, so the kernel ends all others with it.
-    for interruption in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(interruption, lambda number, _frame: os._exit(128 + number))
-    make_network()
+    set_up_namespaces()
 
     def selected(setup: str) -> list[str]:
         names = SAMPLE.get(setup, []) if options.sample else SCENARIOS

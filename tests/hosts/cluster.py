@@ -1,21 +1,17 @@
 """Three hosts of one setup, and an operator who reads the advice there and follows it."""
 
-import itertools
 import json
 import random
 import re
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from functools import partial
 from pathlib import Path
 
 from client import ERRORS, Client, Json, tls_context
-from hosts import Failure, Host, eventually, require
+from hosts import LAYERS, Failure, Host, eventually, power_on, require
 from setups import Settings, Setup
 from writer import Writer
-
-NUMBERS = itertools.count(1)
 
 
 def quoted_commands(text: str) -> list[str]:
@@ -23,9 +19,9 @@ def quoted_commands(text: str) -> list[str]:
 
 
 class Cluster:
-    def __init__(self, work: Path, setup: type[Setup]) -> None:
-        self.new_host = partial(Host, work, "package" if setup.is_packaged else "programs", next(NUMBERS))
-        self.hosts = [self.new_host(number) for number in (1, 2, 3)]
+    def __init__(self, setup: type[Setup], subnet: int) -> None:
+        self.subnet = subnet
+        self.hosts: list[Host] = []
         self.setup = setup(self.hosts)
         self.writer = Writer()
         # What the writer and the checks identify themselves with.
@@ -37,24 +33,34 @@ class Cluster:
         self.kinds: set[str] = set()
         self.doctor_flags = ""
 
+    def new_host(self, number: int) -> Host:
+        host = Host([LAYERS / ("package" if self.setup.is_packaged else "programs")], self.subnet, number)
+        host.append("/etc/hosts", *(f"10.0.{self.subnet}.{4 + each} host{self.subnet}{each}" for each in range(1, 5)))
+        if not self.setup.is_packaged:
+            host.run("useradd --system --home-dir /var/lib/etcd etcd")
+        return host
+
     def prepare(self, *, with_members: bool) -> None:
-        for host in self.hosts:
-            eventually(host.check_booted)
+        self.hosts += map(self.new_host, (1, 2, 3))
+        power_on(*self.hosts)
         if with_members:
             self.setup.bootstrap()
         else:
             self.setup.install_all()
         if self.setup.has_tls:
             self.load_certificate()
-        self.writer.start(lambda _: self.connect(random.choice(self.hosts.copy())), 0.25, keeps_connection=False)
+        self.start_writer()
         if with_members:
             self.wait_until_whole()
+
+    def start_writer(self) -> None:
+        self.writer.start(lambda _: self.connect(random.choice(self.hosts.copy())), 0.25, keeps_connection=False)
 
     def add_host(self, name: str) -> Host:
         host = self.new_host(4)
         host.name = name
         self.hosts.append(host)
-        eventually(host.check_booted)
+        power_on(host)
         return host
 
     def discard(self, host: Host) -> None:
@@ -110,7 +116,8 @@ class Cluster:
                 self.check_writes(host)
                 members = self.call(host, "cluster/member/list")["members"]
                 found = sorted((member.get("name", ""), member.get("isLearner", False)) for member in members)
-                require(found == [(each.name, False) for each in voters], f"{host.name} has the members {members}")
+                expected = sorted((each.name, False) for each in voters)
+                require(found == expected, f"{host.name} has the members {members}")
 
         eventually(check)
 

@@ -27,7 +27,7 @@ validate_user_data() { # FILE
 }
 
 lint_role_and_user_data() {
-  local example=$source/packaging/cloud-init/user-data.yaml
+  local example=$source/packaging/cloud-init/user-data.yaml said
   need_ansible
   # The linter writes beside what it reads.
   cp -r "$source/packaging/ansible" "$work/linted"
@@ -35,6 +35,7 @@ lint_role_and_user_data() {
   cached "$tools/cloud-init" unpack_debs cloud-init || fail "apt-get cannot download cloud-init"
   check "the user data passes cloud-init schema" validate_user_data "$example"
   sed 's/permissions:/mode:/' "$example" >"$work/wrong-user-data.yaml"
-  check "a wrong key does not" fails_with "'mode' was unexpected" validate_user_data "$work/wrong-user-data.yaml"
+  if said=$(validate_user_data "$work/wrong-user-data.yaml" 2>&1); then fail "a wrong key passes cloud-init schema"; fi
+  check "a wrong key does not" grep -F "'mode' was unexpected" <<<"$said"
   check "the user data has the manual's command" contains "$(sed -n 's/^  - etcd/etcd/p' "$example")" "$(cat "$blocks/join-prepared")"
 }

@@ -65,6 +65,10 @@ assert ports == [("tcp", "2379"), ("tcp", "2380"), ("tcp", "2382")], ports' "$so
   check "a later build leaves one rpm and one deb beside the repositories" \
     test "$(cd "$second" && echo etcd-*.rpm etcd_*.deb)" = "etcd-$version-2.x86_64.rpm etcd_$version-2_amd64.deb"
   check "the repositories keep the earlier ones" ls "$second/yum/${rpm##*/}" "$second/apt/pool/${deb##*/}"
+  for name in "etcd-v$version.cdx.json" "etcd-${version#*+}.tgz"; do
+    check "$name is the same in the later build" cmp "$first/$name" "$second/$name"
+  done
+  check "so is the tar, however it is compressed" cmp <(zcat "$first"/etcd-v*.tar.gz) <(zcat "$second"/etcd-v*.tar.gz)
   check_repositories
   check_tar
 }
@@ -165,8 +169,9 @@ check_unusable_keys() {
 
 # The same programs packaged once more, without a key.
 check_unsigned() {
-  local third=$work/third name
-  check "an unsigned build says so" grep -q '^packaging/build: UNSIGNED: ' "$work/job-unsigned.log"
+  local third=$work/third root=$work/unsigned-root name said
+  said=$(SIGNING_KEY="" IMAGES=no BINARIES=$programs "$source/packaging/build" "$third")
+  check "an unsigned build says so" grep -q '^packaging/build: UNSIGNED: ' <<<"$said"
   check "it has no signature" test -z "$(find "$third" -name '*.asc' -o -name InRelease -o -name Release.gpg)"
   check "its rpm has none" test "$(rpm -qp --qf '%{SIGPGP}%{RSAHEADER}' "$third"/*.rpm 2>/dev/null)" = "(none)(none)"
   for name in "$(basename "$deb")" "etcd-v$version-linux-amd64.tar.gz" "etcd-v$version.cdx.json" "etcd-${version#*+}.tgz"; do
@@ -174,6 +179,10 @@ check_unsigned() {
   done
   check "the rpm is the same but for the signature" test "$(rpm -qp --qf '%{SHA1HEADER} %{PAYLOADDIGEST}' "$rpm" 2>/dev/null)" = \
     "$(rpm -qp --qf '%{SHA1HEADER} %{PAYLOADDIGEST}' "$third"/*.rpm 2>/dev/null)"
+  cp -a "$base" "$root"
+  use_repository "file://$third" "file://$first/etcd.asc"
+  refused "dnf refuses packages without a signature" dnf_in_root install 'etcd > 3.5'
+  rm -rf --one-file-system "$root"
 }
 
 sample_is_known() { # FOLDER

@@ -3,12 +3,22 @@
 
 declare -A begun=()
 failed=()
+run_group=etcd-packages-$$
+
+# Control groups count the time of all processes, also of those that die with their container.
+cpu_time_of() { # GROUP
+  local group
+  for group in $(groups_of "$1"); do
+    [[ ! -e $group/cpu.stat ]] || awk '$1 == "usage_usec" { printf ", %.0f s of CPU", $2 / 1e6 }' "$group/cpu.stat"
+  done
+}
 
 begin() { # NAME FUNCTION
   (
-    SECONDS=0
+    SECONDS=0 job=$1 job_group=$run_group/$1
+    enter_group "$job_group"
     "$2"
-    say "$1 took $SECONDS s"
+    say "$job took $SECONDS s$(cpu_time_of "$job_group")"
   ) >"$work/job-$1.log" 2>&1 &
   begun[$1]=$!
 }

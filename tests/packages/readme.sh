@@ -20,7 +20,8 @@ collect_named_blocks() {
   local block name
   for block in "$blocks"/all/*/*-packages.*; do
     name=${block##*.}
-    grep -qE "(blocks/|_on [^ ]+ |with_yum )$name([^a-z-]|\$)" "$here"/*.sh || fail "no test runs the manual's block $name"
+    grep -qE "(blocks/|with_yum |(play|block|recover_on)[(,][^\"]*[\"'])$name([^a-z-]|\$)" "$here"/*.sh "$here"/stories/*.py ||
+      fail "no test runs the manual's block $name"
     [[ ! -e $blocks/$name ]] || cmp --quiet "$block" "$blocks/$name" || fail "the manual has different blocks named $name"
     mv "$block" "$blocks/$name"
   done
@@ -29,8 +30,6 @@ collect_named_blocks() {
 compare_outputs() { # OPTION...
   "$source/tests/manual/outputs" packages "$transcripts" "$@"
 }
-# For a situation that the manual does not show. A run of some parts may lack the one that it shows.
-uncompared() { transcripts=$work/uncompared "$@"; } # COMMAND...
 
 # The one command between backticks in README's section Install that begins with WORDS.
 name_install_line() { # NAME WORDS

@@ -3,8 +3,8 @@
 
 in_root() { chroot "$root" "$@"; }
 dnf_in_root() {
-  dnf --quiet --assumeyes --installroot="$root" --releasever=7 --setopt=reposdir="$work/repos" \
-    --setopt=cachedir="$work/dnf" --setopt=keepcache=False --setopt=logdir="$work" "$@"
+  dnf --quiet --assumeyes --installroot="$root" --releasever=7 --setopt=reposdir="$root.repos" \
+    --setopt=cachedir="$root.dnf" --setopt=keepcache=False --setopt=logdir="$work" "$@"
 }
 
 # The base system of CentOS 7, as far as packages ask for it, and its etcd.
@@ -27,10 +27,10 @@ make_stand_ins() {
 
 # README's file for yum, with another place in it, and, in the end, another key.
 use_repository() { # URL [KEY]
-  mkdir -p "$work/repos"
-  printf '[base]\nname=base\nbaseurl=file://%s\ngpgcheck=0\n' "$work/stand-ins/RPMS" >"$work/repos/base.repo"
+  mkdir -p "$root.repos"
+  printf '[base]\nname=base\nbaseurl=file://%s\ngpgcheck=0\n' "$work/stand-ins/RPMS" >"$root.repos/base.repo"
   sed -e "s|file:///srv/etcd|$1|" -e "s|^gpgkey=.*|gpgkey=${2:-$1/yum/etcd.asc}|" "$blocks/repository" \
-    >"$work/repos/etcd.repo"
+    >"$root.repos/etcd.repo"
 }
 
 # A command of the manual, in a checkout that has built the packages; yum is called dnf today.
@@ -46,8 +46,6 @@ state_is_kept() { [[ $(cat "$root"/{var/lib/etcd,etc/etcd/pki,etc/etcd/pki-issue
 install_by_dnf() {
   root=$work/rpm-root
   cp -a "$base" "$root"
-  use_repository "file://$work/third" "file://$first/etcd.asc"
-  refused "dnf refuses packages without a signature" dnf_in_root install 'etcd > 3.5'
   use_repository "file://$first" "file://$work/stranger.asc"
   refused "dnf refuses packages of a stranger's key" dnf_in_root install 'etcd > 3.5'
   use_repository "file://$first"

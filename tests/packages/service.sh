@@ -12,7 +12,7 @@ copy_guest_scripts() { # ROOT
 }
 
 boot() { # ROOT PART OPTION-OF-SYSTEMD-NSPAWN...
-  local root=$1 part=$2 code=0 group=etcd-packages-$$-$2
+  local root=$1 part=$2 code=0 group=$job_group/$2
   copy_guest_scripts "$root"
   cat >"$root/etc/systemd/system/guest.service" <<UNIT
 [Unit]

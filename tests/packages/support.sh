@@ -35,7 +35,7 @@ need_machine() {
   [[ $(id -u) == 0 ]] || skip "that needs root's rights"
   for tool in rpmbuild:rpm dnf:dnf createrepo_c:createrepo-c apt-ftparchive:apt-utils debootstrap:debootstrap \
     systemd-nspawn:systemd-container lintian:lintian rpmlint:rpmlint gpg:gnupg objdump:binutils \
-    ip:iproute2 nsenter:util-linux buildah:buildah python3:python3; do
+    ip:iproute2 nsenter:util-linux buildah:buildah openssl:openssl python3:python3; do
     command -v "${tool%%:*}" >/dev/null || missing+=("${tool##*:}")
   done
   if [[ ${#missing[@]} != 0 ]]; then
@@ -91,18 +91,22 @@ remove_groups() { # NAME...
   local name group
   for name in "$@"; do
     for group in $(groups_of "$name"); do
-      find "$group" -depth -type d -exec rmdir {} \; 2>/dev/null || true
+      find "$group" -depth -type d -delete 2>/dev/null || true
     done
   done
 }
 
-# Replaces this shell. A systemd wants a control group of its own.
-container() { # GROUP OPTION-OF-SYSTEMD-NSPAWN...
+enter_group() { # NAME
   local group
   for group in $(groups_of "$1"); do
     mkdir -p "$group"
     echo "$BASHPID" >"$group/cgroup.procs"
   done
+}
+
+# Replaces this shell. A systemd wants a control group of its own.
+container() { # GROUP OPTION-OF-SYSTEMD-NSPAWN...
+  enter_group "$1"
   # What the daemon walls itself in with; machines allow it, and containers of this kind do not by themselves.
   exec timeout --kill-after=5 "${container_seconds:-900}" systemd-nspawn --quiet --register=no --keep-unit --console=pipe \
     --system-call-filter="landlock_create_ruleset landlock_add_rule landlock_restrict_self" "${@:2}" </dev/null
@@ -113,11 +117,6 @@ first_process() { # PROCESS-OF-TIMEOUT
   local nspawn
   nspawn=$(pgrep --parent "$1" systemd-nspawn) && pgrep --parent "$nspawn" --exact systemd
 }
-end_container() { # PROCESS-OF-TIMEOUT
-  local first
-  if first=$(first_process "$1"); then kill -KILL "$first" 2>/dev/null || true; fi
-  wait "$1" 2>/dev/null || true
-}
 
 clean() {
   local folder
@@ -126,12 +125,13 @@ clean() {
   if [[ -n ${web:-} ]]; then kill "$web" && wait "$web" || true; fi
   # An agent ends once its socket is gone, which may be in either of two places: /run/user, where the sockets are if
   # it is there, may have come meanwhile. Until then the socket keeps the mount busy.
-  for folder in "$work"/{gnupg,stranger} "$work"/dnf/*/pubring; do
+  for folder in "$work"/{gnupg,stranger} "$work"/*.dnf/*/pubring; do
     [[ -d $folder ]] || continue
     gpgconf --homedir "$folder" --kill gpg-agent || true
     gpgconf --homedir "$folder" --remove-socketdir 2>/dev/null || true
     rm -rf "$folder"
   done
+  remove_groups "$run_group"
   if mountpoint --quiet "$work"; then
     for _ in $(seq 100); do
       if umount "$work" 2>/dev/null; then break; fi

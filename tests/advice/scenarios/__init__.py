@@ -4,8 +4,8 @@ from . import backups, certificates, machines, members, storage
 
 __all__ = ["SAMPLE", "SCENARIOS", "backups", "certificates", "machines", "members", "storage"]
 
+# For the package, tests/packages/stories/life.py has old-backup and wiped-disk on a cluster that it forms anyway.
 SAMPLE = {
-    "package": ["old-backup", "wiped-disk"],
     "yaml": ["growing-history", "open-key"],
     "flags": ["stopped-member", "lost-quorum"],
 }

@@ -1,5 +1,7 @@
 """Members that are down, wiped, removed or in another cluster, and a lost quorum."""
 
+from collections.abc import Callable
+
 from cluster import Cluster
 from hosts import Host, eventually, require
 from scenario import scenario
@@ -44,6 +46,16 @@ def stopped_service(cluster: Cluster) -> None:
     cluster.resolve(db3, "service", "restart")
 
 
+def advice_after_wipe(cluster: Cluster, host: Host, other: Host, start: Callable[[], None]) -> str:
+    """The member of `host` is stopped, and has no data."""
+    from_elsewhere = cluster.advised(other, "member-down", "rejoin", has_command=cluster.setup.has_unit)
+    command = cluster.hint_after(host, start)
+    if cluster.setup.has_unit:
+        commands = {command, from_elsewhere, cluster.advised(host, "service", "rejoin")}
+        require(len(commands) == 1, f"the daemon and doctor disagree: {commands}")
+    return command
+
+
 @scenario("rejoin")
 def wiped_disk(cluster: Cluster) -> None:
     """a member starts without its data; the daemon and doctor advise the same"""
@@ -51,12 +63,7 @@ def wiped_disk(cluster: Cluster) -> None:
     setup = cluster.setup
     setup.stop(db3)
     db3.run(f"find {setup.data_dir(db3)} -mindepth 1 -delete")
-    from_elsewhere = cluster.advised(db1, "member-down", "rejoin", has_command=setup.has_unit)
-    command = cluster.hint_after(db3, lambda: setup.start(db3))
-    if setup.has_unit:
-        commands = {command, from_elsewhere, cluster.advised(db3, "service", "rejoin")}
-        require(len(commands) == 1, f"the daemon and doctor disagree: {commands}")
-    rejoin(cluster, db3, command)
+    rejoin(cluster, db3, advice_after_wipe(cluster, db3, db1, lambda: setup.start(db3)))
     cluster.wait_until_gone(db3, "service", "member-down")
 
 

@@ -1,0 +1,33 @@
+"""main.py STORY: what happens to several hosts with the package. tests/packages/run has a part for each."""
+
+import sys
+
+from disasters import survive_disasters
+from go_hosts import move_three_hosts
+from hosts import set_up_namespaces
+from lab import Lab
+from life import live_on_three_hosts, live_with_one_issuer
+from role import run_the_role
+from trust import trust_new_cluster, trust_upgraded_cluster
+from tutorial import follow_the_tutorial
+from unattended import set_up_unattended
+
+STORIES = {
+    "hosts": live_on_three_hosts,
+    "one_issuer": live_with_one_issuer,
+    "disasters": survive_disasters,
+    "tutorial": follow_the_tutorial,
+    "unattended": set_up_unattended,
+    "go_hosts": move_three_hosts,
+    "trust": trust_new_cluster,
+    "trust_upgraded": trust_upgraded_cluster,
+    "ansible": run_the_role,
+}
+
+set_up_namespaces()
+lab = Lab()
+try:
+    STORIES[sys.argv[1]](lab)
+except Exception:
+    lab.tell()
+    raise
