@@ -215,6 +215,7 @@ check_signatures() {
 }
 
 check_lint() {
-  check "lintian finds no error" lintian --no-cfg --allow-root --fail-on error "$deb"
+  # The spelling of the programs' strings takes long to check, and is never an error.
+  check "lintian finds no error" lintian --no-cfg --allow-root --dont-check-part binaries/spelling --fail-on error "$deb"
   check "rpmlint finds no error" rpmlint --config "$here/rpmlint.toml" "$rpm"
 }

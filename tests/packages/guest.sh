@@ -16,6 +16,8 @@ export ETCDCTL_ENDPOINTS=https://localhost:2379 ETCDCTL_CACERT=/etc/etcd/pki/ca.
 export ETCDCTL_CERT=/etc/etcd/pki/clients/admin.crt ETCDCTL_KEY=/etc/etcd/pki/clients/admin.key
 
 ok() { echo "ok: $*"; }
+# For what the part of the other package format does in every run.
+repeated() { [ "$LIFE" != whole ] || "$@"; }
 shows() { systemctl show --value --property "$1" etcd; }
 unit_is() { # UNIT PROPERTY VALUE
   local value
@@ -410,7 +412,7 @@ deb)
   [ "$(stat -c '%a %U %G' /etc/etcd/pki-issuer /var/log/etcd-issuer | sort -u)" = "700 etcd-issuer etcd-issuer" ]
   ok "apt makes the directories, each for its service alone"
   starts
-  survives
+  repeated survives
   upgrades
   upgrade_spares_private_tmp apt-get -qq install --reinstall etcd
   keeps_data_out_of_private_tmp

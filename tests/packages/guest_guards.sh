@@ -248,11 +248,11 @@ guards_the_rpm() {
 
 guards_the_deb() {
   unpack_our_program
-  stopped_unit_is_left_alone by_dpkg
+  repeated stopped_unit_is_left_alone by_dpkg
   dpkg --install /srv/theirs/*.deb >/dev/null
   go_etcd_serves /etc/default/etcd
-  script_as_program_is_left_alone by_dpkg
-  script_in_unit_is_left_alone by_dpkg
+  repeated script_as_program_is_left_alone by_dpkg
+  repeated script_in_unit_is_left_alone by_dpkg
   rm /usr/bin/etcd
   changes_nothing 'installed by the packages etcd-server etcd-client' by_dpkg
   dpkg --remove etcd-server etcd-client >/dev/null

@@ -1,19 +1,12 @@
 #!/bin/bash
 # play.sh BLOCK: pastes a block of the manual into a new shell of root, in a booted container, and prints its output.
-# A block that ends with the issuer keeps its terminal: this returns once that serves, and leaves it running.
 set -euo pipefail
 # shellcheck source=tests/manual/transcript.sh
 . /guest/transcript.sh
 block=$1
 cd /root
-: >"$block.out"
-env -i PATH=/usr/local/bin:/usr/sbin:/usr/bin HOME=/root DEBIAN_FRONTEND=noninteractive \
-  bash -e "$block" </dev/null >>"$block.out" 2>&1 &
-while kill -0 $! 2>/dev/null; do
-  if grep -q 'serving certificates' "$block.out"; then exit 0; fi
-  sleep 0.05
-done
-if ! wait $!; then
+if ! env -i PATH=/usr/local/bin:/usr/sbin:/usr/bin HOME=/root DEBIAN_FRONTEND=noninteractive \
+  bash -e "$block" </dev/null >"$block.out" 2>&1; then
   { echo "this block of the manual failed:"; cat "$block" "$block.out"; } >&2
   exit 1
 fi

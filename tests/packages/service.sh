@@ -20,6 +20,7 @@ After=multi-user.target
 [Service]
 Type=oneshot
 TimeoutStartSec=840
+Environment=LIFE=${LIFE:-}
 ExecStart=/bin/bash /guest/guest.sh $part
 StandardOutput=append:/guest/log
 StandardError=append:/guest/log

@@ -267,11 +267,12 @@ def live_with_one_issuer(lab: Lab) -> None:
     """Members that joined without the right to issue, by the commands that scripts for earlier releases have."""
     lab.install = shorten_certificates
     db1, db2, db3 = one_node_with_data(lab, TTL)
-    db1.play_text("""etcd cert init --name db1 --config-out /etc/etcd/etcd.conf.yml \
+    db1.run("""etcd cert init --name db1 --config-out /etc/etcd/etcd.conf.yml \
         --listen-client-urls https://0.0.0.0:2379 --advertise-client-urls https://10.0.0.5:2379 \
-        --listen-peer-urls https://10.0.0.5:2380 --initial-advertise-peer-urls https://10.0.0.5:2380
-        systemctl restart etcd
-        etcd cert serve --endpoints https://10.0.0.5:2379""")
+        --listen-peer-urls https://10.0.0.5:2380 --initial-advertise-peer-urls https://10.0.0.5:2380""")
+    db1.run("systemctl restart etcd")
+    db1.spawn("issuer", "etcd cert serve --endpoints https://10.0.0.5:2379")
+    eventually(db1.run, "grep 'serving certificates' issuer.log")
     for host in (db2, db3):
         token = db1.token(f"--role member --name {host.name} --issuer https://10.0.0.5:2382")
         host.run(f"etcd cert join {token} && systemctl enable --now etcd")
