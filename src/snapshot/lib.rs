@@ -10,13 +10,6 @@
 //!
 //! The modules without a link need the feature `tools`, which spares the server the age library.
 //! The snapshots that Raft sends between members have another format, and belong to `state`.
-#![cfg_attr(
-    not(feature = "tools"),
-    expect(
-        dead_code,
-        reason = "some functions are for the tools; the default build finds unused code"
-    )
-)]
 
 pub mod appender;
 pub mod at_rest;
@@ -33,8 +26,6 @@ mod error;
 pub mod export;
 pub mod fill;
 pub mod known_schema;
-#[cfg(feature = "tools")]
-pub mod live_copy;
 pub mod offline;
 #[cfg(feature = "tools")]
 pub mod recovery;

@@ -1,10 +1,10 @@
 //! `backup`.
 
 use super::command;
+use super::live_copy;
 use etcd_base::args::{Flag, Parsed};
 use etcd_command::Command;
 use etcd_command::failure::{ExitKind, Failure};
-use etcd_snapshot::live_copy;
 use etcd_storage::offline::MemberDirs;
 use etcdutl::data_dir::{DATA_DIR, WAL_DIR, directory, path};
 use etcdutl::encryption::{KEY, master_keys};

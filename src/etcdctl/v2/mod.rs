@@ -6,6 +6,7 @@ mod client;
 mod health;
 mod help;
 mod keys;
+mod live_copy;
 mod members;
 mod response;
 mod settings;

@@ -17,7 +17,7 @@
 //! 1. Diff the sources of `fjall`, `lsm-tree` and `sfa` against the last column.
 //! 2. Check the order of journal sync and flush that `engine/writing.rs` describes, the recovery
 //!    from a full disk in `engine/reopen.rs`, the writes to a memtable in `engine/journal_bypass/mod.rs`,
-//!    and the names of tables and journals that `snapshot/live_copy.rs` and `engine/database.rs` use.
+//!    and the names of tables and journals that `etcdctl/v2/live_copy.rs` and `engine/database.rs` use.
 //! 3. Check the log messages that `telemetry/engine_errors.rs` matches.
 //! 4. Run `cargo test -p etcd-storage`, `cargo test --test it durability::` (which opens the stores
 //!    of released versions), `.ci/run faults`, and the long crash and decay runs of

@@ -9,8 +9,8 @@ use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use crate::offline::{self, Purpose};
 use etcd_base::files::{self, Reading};
+use etcd_snapshot::offline::{self, Purpose};
 use etcd_storage::StorageError;
 use etcd_storage::datadir::{StoreFiles, as_owner, is_empty, pinned_target, segments};
 use etcd_storage::encryption::MasterKeys;
@@ -28,7 +28,7 @@ const MEMBER: &str = "member";
 const STAGING: &str = ".backup";
 
 #[derive(Debug, thiserror::Error)]
-pub enum CopyError {
+pub(super) enum CopyError {
     #[error(transparent)]
     Storage(#[from] StorageError),
     #[error("cannot copy {}: {source}", path.display())]
@@ -43,7 +43,7 @@ pub enum CopyError {
 }
 
 /// Copies a data directory durably and atomically.
-pub fn copy(
+pub(super) fn copy(
     source: MemberDirs<'_>,
     target: MemberDirs<'_>,
     keys: &MasterKeys,
