@@ -96,7 +96,7 @@ impl Backend {
     pub const SNAPSHOTS: usize = 4;
 
     /// The size limit of a received message, and the size at which watch responses are fragmented.
-    pub fn max_message_bytes(&self) -> usize {
+    pub(crate) fn max_message_bytes(&self) -> usize {
         self.settings.max_request_bytes.saturating_add(MESSAGE_OVERHEAD)
     }
 
@@ -106,7 +106,7 @@ impl Backend {
     }
 
     /// Opens a stream of watchers, for a client or for the server's own use.
-    pub fn watch_stream(&self) -> WatchStream {
+    pub(crate) fn watch_stream(&self) -> WatchStream {
         self.hub.stream(StreamOptions {
             fragment_bytes: self.max_message_bytes(),
             progress_interval: self.settings.watch_progress_notify_interval,
@@ -142,7 +142,7 @@ impl Backend {
     }
 
     /// Whether a CORRUPT alarm names this member.
-    pub fn is_corrupt(&self) -> bool {
+    pub(crate) fn is_corrupt(&self) -> bool {
         self.reader.alarms().is_raised(self.member.0, AlarmType::Corrupt)
     }
 

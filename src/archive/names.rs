@@ -18,8 +18,8 @@ pub const SETTINGS: &str = "settings.json";
 /// The object that asks the active agent for a snapshot.
 pub const REQUEST: &str = "snapshot-request";
 /// The folders of the numbered objects that replace [`HEARTBEAT`] and [`REQUEST`] in a bucket.
-pub const HEARTBEAT_SERIES: &str = "heartbeats";
-pub const REQUEST_SERIES: &str = "requests";
+pub(crate) const HEARTBEAT_SERIES: &str = "heartbeats";
+pub(crate) const REQUEST_SERIES: &str = "requests";
 /// The start of the name of an object that holds many segments.
 pub const MERGED: &str = "merged-";
 
@@ -173,7 +173,7 @@ pub struct Folder {
 }
 
 impl Folder {
-    pub const MAX_SEGMENTS: u64 = 1024;
+    pub(crate) const MAX_SEGMENTS: u64 = 1024;
 
     /// Parses the last part of a path.
     pub fn parse(text: &str) -> Option<Self> {
@@ -325,11 +325,11 @@ pub struct Heartbeat {
 
 impl Heartbeat {
     /// Whether an agent of format 1 wrote it, which leaves out the fields from `seen` on.
-    pub fn is_of_format_1(&self) -> bool {
+    pub(crate) fn is_of_format_1(&self) -> bool {
         self.seen == 0
     }
 
-    pub fn restorable_until(&self) -> Time {
+    pub(crate) fn restorable_until(&self) -> Time {
         if self.is_of_format_1() { self.time } else { self.restorable }
     }
 }

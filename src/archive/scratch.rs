@@ -7,7 +7,7 @@ use super::ArchiveError;
 use etcd_storage::scratch::ScratchFile;
 
 /// Creates a file in `dir` that vanishes when it is closed, also if the process is killed.
-pub fn scratch_file(dir: &Path) -> Result<ScratchFile, ArchiveError> {
+pub(crate) fn scratch_file(dir: &Path) -> Result<ScratchFile, ArchiveError> {
     ScratchFile::create(dir).map_err(|error| {
         let why = format!("{}: {error}; choose a directory with --scratch-dir", dir.display());
         ArchiveError::Io {

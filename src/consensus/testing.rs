@@ -38,7 +38,7 @@ impl Running {
         running
     }
 
-    pub async fn start_unready(dir: &Path, settings: Settings) -> Self {
+    pub(crate) async fn start_unready(dir: &Path, settings: Settings) -> Self {
         let (parts, (reader, data)) = Self::parts(dir, settings);
         Self::run(parts, reader, data).await
     }

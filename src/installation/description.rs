@@ -92,7 +92,7 @@ impl Installation {
     }
 
     /// The unit's name as it is typed after `systemctl`.
-    pub fn unit_name(&self) -> Option<&'static str> {
+    pub(crate) fn unit_name(&self) -> Option<&'static str> {
         self.unit().map(|_| "etcd")
     }
 

@@ -25,7 +25,7 @@ pub enum Origin {
 
 impl Origin {
     /// Whether stores of the two origins can belong to one history.
-    pub fn agrees_with(&self, other: &Self) -> bool {
+    pub(crate) fn agrees_with(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Converted { cluster: one, .. }, Self::Converted { cluster, .. }) => {
                 one == cluster
@@ -72,7 +72,7 @@ impl Origin {
     }
 
     /// Whether `member` had served before the conversion.
-    pub fn has_served(&self, member: MemberId) -> bool {
+    pub(crate) fn has_served(&self, member: MemberId) -> bool {
         matches!(self, Self::Converted { served, .. } if served.contains(&member))
     }
 

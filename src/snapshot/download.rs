@@ -62,7 +62,7 @@ pub async fn download(
 }
 
 /// Like [`download`], into an empty scratch file.
-pub async fn download_to_scratch(
+pub(crate) async fn download_to_scratch(
     stream: impl Stream<Item = Result<SnapshotResponse, Status>> + Unpin,
     file: &ScratchFile,
     progress: impl FnMut(u64, u64),

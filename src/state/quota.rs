@@ -6,7 +6,7 @@ use etcd_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 use etcd_proto::internal::request::Op;
 
 /// The quota when none is set: 2 GiB.
-pub const DEFAULT_BYTES: u64 = 2 << 30;
+pub(crate) const DEFAULT_BYTES: u64 = 2 << 30;
 /// Bytes charged per put besides its key and value.
 const KEY_COST: u64 = 256;
 /// Bytes charged for a LeaseGrant request.

@@ -22,7 +22,7 @@ pub use view::{Grouping, cut};
 use etcd_proto::load::{ActivityResponse, Traffic};
 
 /// Each viewer takes up to a few megabytes, and time for every sampled key.
-pub const MAX_VIEWERS: usize = 16;
+pub(crate) const MAX_VIEWERS: usize = 16;
 const SHARDS: usize = 8;
 /// The keys of this many requests of a shard are all counted. Of as many more every second one is,
 /// then every third, and so on.
@@ -50,7 +50,7 @@ pub struct Activity {
 struct Shard(Mutex<Counts>);
 
 impl Activity {
-    pub fn is_viewed(&self) -> bool {
+    pub(crate) fn is_viewed(&self) -> bool {
         self.is_viewed.load(Ordering::Relaxed)
     }
 
@@ -95,7 +95,7 @@ impl Activity {
         }
     }
 
-    pub fn count_lease_grant(&self) {
+    pub(crate) fn count_lease_grant(&self) {
         self.leases_granted.fetch_add(1, Ordering::Relaxed);
     }
 

@@ -6,7 +6,11 @@ use tonic::Status;
 
 use super::{Refusal, refused};
 
-pub fn activity_out_of_range(field: &str, value: usize, allowed: &RangeInclusive<usize>) -> Status {
+pub(crate) fn activity_out_of_range(
+    field: &str,
+    value: usize,
+    allowed: &RangeInclusive<usize>,
+) -> Status {
     let min = allowed.start();
     let max = allowed.end();
     Status::invalid_argument(format!(
@@ -14,7 +18,7 @@ pub fn activity_out_of_range(field: &str, value: usize, allowed: &RangeInclusive
     ))
 }
 
-pub fn too_many_viewers(max: usize) -> Status {
+pub(crate) fn too_many_viewers(max: usize) -> Status {
     let status = Status::resource_exhausted(format!(
         "etcdserver: this member already has {max} activity streams; end another `etcdctl top`"
     ));

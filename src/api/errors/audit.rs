@@ -9,7 +9,7 @@ pub fn unrecorded(error: Unrecorded) -> Status {
 }
 
 /// The text of an error, unless it is a decoder's, which may quote a value of the request.
-pub fn recordable_text(status: &Status) -> Option<&str> {
+pub(crate) fn recordable_text(status: &Status) -> Option<&str> {
     let text = status.message();
     ["etcdserver: ", "auth: "].iter().any(|prefix| text.starts_with(prefix)).then_some(text)
 }

@@ -9,44 +9,44 @@ use etcd_state::logins::{PasswordError, SignError};
 
 /// A permission error of the Maintenance service, where etcd sends its internal error text with the
 /// code `Unknown`.
-pub fn of_maintenance(error: ApplyError) -> Status {
+pub(crate) fn of_maintenance(error: ApplyError) -> Status {
     Status::unknown(format!("auth: {error}"))
 }
 
 /// A token that was never issued, or has expired.
-pub fn invalid_auth_token() -> Status {
+pub(crate) fn invalid_auth_token() -> Status {
     Status::unauthenticated("etcdserver: invalid auth token")
 }
 
 /// [`invalid_auth_token`] as etcd's Maintenance service words it.
-pub fn invalid_maintenance_token() -> Status {
+pub(crate) fn invalid_maintenance_token() -> Status {
     Status::unknown("auth: invalid auth token")
 }
 
 /// Users or roles changed while the request was being served.
-pub fn auth_old_revision() -> Status {
+pub(crate) fn auth_old_revision() -> Status {
     Status::invalid_argument("etcdserver: revision of auth store is old")
 }
 
 /// The user does not exist, or the password is wrong.
-pub fn auth_failed() -> Status {
+pub(crate) fn auth_failed() -> Status {
     Status::invalid_argument("etcdserver: authentication failed, invalid user ID or password")
 }
 
 /// A password was given for a user without one. etcd uses the code `Unknown` here.
-pub fn no_password_user() -> Status {
+pub(crate) fn no_password_user() -> Status {
     Status::unknown("auth: authentication failed, password was given for no password user")
 }
 
-pub fn user_not_found() -> Status {
+pub(crate) fn user_not_found() -> Status {
     Status::failed_precondition("etcdserver: user name not found")
 }
 
-pub fn role_not_found() -> Status {
+pub(crate) fn role_not_found() -> Status {
     Status::failed_precondition("etcdserver: role name not found")
 }
 
-pub fn of_password(error: PasswordError) -> Status {
+pub(crate) fn of_password(error: PasswordError) -> Status {
     match error {
         PasswordError::Busy => {
             let text = format!("etcdserver: {error}; {}", Phrase::TryAgain);
@@ -59,10 +59,10 @@ pub fn of_password(error: PasswordError) -> Status {
 }
 
 /// A JWT could not be signed. etcd uses the code `Unknown` here.
-pub fn of_signing(error: &SignError) -> Status {
+pub(crate) fn of_signing(error: &SignError) -> Status {
     Status::unknown(error.to_string())
 }
 
-pub fn auth_not_enabled() -> Status {
+pub(crate) fn auth_not_enabled() -> Status {
     Status::failed_precondition("etcdserver: authentication is not enabled")
 }

@@ -9,7 +9,7 @@ use etcd_consensus::{ChangeError, MoveError, ProposeError, ReadError as LinearEr
 
 const TIMED_OUT: &str = "etcdserver: request timed out";
 
-pub fn of_propose(error: ProposeError) -> Status {
+pub(crate) fn of_propose(error: ProposeError) -> Status {
     match error {
         ProposeError::TooLarge { .. } => refused(
             Refusal::RequestSize,
@@ -34,7 +34,7 @@ pub fn of_propose(error: ProposeError) -> Status {
     }
 }
 
-pub fn of_linear(error: LinearError) -> Status {
+pub(crate) fn of_linear(error: LinearError) -> Status {
     match error {
         LinearError::Timeout => Status::unavailable(TIMED_OUT),
         LinearError::LeaderChanged => leader_changed(),
@@ -42,7 +42,7 @@ pub fn of_linear(error: LinearError) -> Status {
     }
 }
 
-pub fn of_change(error: ChangeError) -> Status {
+pub(crate) fn of_change(error: ChangeError) -> Status {
     match error {
         ChangeError::NotFound => Status::not_found("etcdserver: member not found"),
         ChangeError::IdExists => Status::failed_precondition("etcdserver: member ID already exist"),
@@ -76,11 +76,11 @@ pub fn of_change(error: ChangeError) -> Status {
     }
 }
 
-pub fn bad_member_urls() -> Status {
+pub(crate) fn bad_member_urls() -> Status {
     Status::invalid_argument("etcdserver: given member URLs are invalid")
 }
 
-pub fn of_move(error: MoveError) -> Status {
+pub(crate) fn of_move(error: MoveError) -> Status {
     match error {
         MoveError::NotLeader => Status::failed_precondition("etcdserver: not leader"),
         MoveError::BadTarget => Status::failed_precondition("etcdserver: bad leader transferee"),
@@ -92,7 +92,7 @@ pub fn of_move(error: MoveError) -> Status {
     }
 }
 
-pub fn of_lessor(error: LessorError) -> Status {
+pub(crate) fn of_lessor(error: LessorError) -> Status {
     match error {
         LessorError::NotLeader => no_leader(),
         LessorError::Unconfirmed(error) => of_linear(error),
@@ -100,7 +100,7 @@ pub fn of_lessor(error: LessorError) -> Status {
 }
 
 /// A failed lease renewal. For an unconfirmed leader etcd sends its internal error text.
-pub fn of_renewal(error: LessorError) -> Status {
+pub(crate) fn of_renewal(error: LessorError) -> Status {
     match error {
         LessorError::NotLeader => no_leader(),
         LessorError::Unconfirmed(LinearError::Stopped) => stopped(),
@@ -114,11 +114,11 @@ fn leader_changed() -> Status {
     Status::unavailable("etcdserver: leader changed")
 }
 
-pub fn not_for_learners() -> Status {
+pub(crate) fn not_for_learners() -> Status {
     Status::unavailable("etcdserver: rpc not supported for learner")
 }
 
-pub fn of_downgrade(error: DowngradeError) -> Status {
+pub(crate) fn of_downgrade(error: DowngradeError) -> Status {
     match error {
         DowngradeError::Undecided => {
             Status::failed_precondition("etcdserver: cluster version not found during downgrade")

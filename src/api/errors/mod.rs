@@ -34,7 +34,7 @@ fn refused(reason: Refusal, status: Status) -> Status {
     status
 }
 
-pub fn of_defragment(error: DefragmentError) -> Status {
+pub(crate) fn of_defragment(error: DefragmentError) -> Status {
     match error {
         DefragmentError::NoSpace { .. } | DefragmentError::Busy => {
             Status::resource_exhausted(format!("etcdserver: {error}"))
@@ -57,13 +57,13 @@ pub fn deadline_exceeded() -> Status {
 }
 
 /// The cluster has a member of an earlier release that cannot apply the request.
-pub fn not_capable() -> Status {
+pub(crate) fn not_capable() -> Status {
     Status::unavailable("etcdserver: not capable")
 }
 
 /// Maps an error inside a lock or election call. etcd keeps the text there but loses the code. A
 /// stopping member keeps `Unavailable`, which etcd's clients get from the closed connection.
-pub fn of_recipe(error: Status) -> Status {
+pub(crate) fn of_recipe(error: Status) -> Status {
     if error.message().starts_with("etcdserver: ") && error.message() != STOPPED {
         Status::unknown(error.message())
     } else {
@@ -72,25 +72,25 @@ pub fn of_recipe(error: Status) -> Status {
 }
 
 /// The key of a lock's waiter was deleted, usually because its lease expired.
-pub fn lock_expired() -> Status {
+pub(crate) fn lock_expired() -> Status {
     Status::unknown("mutex: session is expired")
 }
 
 /// The caller is not the election's leader, or lost its key while campaigning.
-pub fn not_elected() -> Status {
+pub(crate) fn not_elected() -> Status {
     Status::unknown("election: not leader")
 }
 
-pub fn nobody_elected() -> Status {
+pub(crate) fn nobody_elected() -> Status {
     Status::unknown("election: no leader")
 }
 
-pub fn leader_key_missing() -> Status {
+pub(crate) fn leader_key_missing() -> Status {
     Status::unknown("\"leader\" field must be provided")
 }
 
 /// An alarm request with an unknown action, which crashes the Go etcd.
-pub fn unknown_alarm_action(action: i32) -> Status {
+pub(crate) fn unknown_alarm_action(action: i32) -> Status {
     Status::invalid_argument(format!("etcdserver: unknown alarm action {action}"))
 }
 
@@ -103,19 +103,19 @@ pub fn unknown_method(service: &str, method: &str) -> Status {
     Status::unimplemented(format!("unknown method {method} for service {service}"))
 }
 
-pub fn malformed_method(path: &str) -> Status {
+pub(crate) fn malformed_method(path: &str) -> Status {
     Status::unimplemented(format!("malformed method name: {path:?}"))
 }
 
-pub fn unknown_health_service() -> Status {
+pub(crate) fn unknown_health_service() -> Status {
     Status::not_found("unknown service")
 }
 
-pub fn no_sorted_stream() -> Status {
+pub(crate) fn no_sorted_stream() -> Status {
     Status::unimplemented("RangeStream does not support custom sort orders")
 }
 
-pub fn no_filtered_stream() -> Status {
+pub(crate) fn no_filtered_stream() -> Status {
     Status::unimplemented("RangeStream does not support revision filters")
 }
 
@@ -126,41 +126,41 @@ pub fn message_too_large(size: usize, limit: usize) -> Status {
     refused(Refusal::RequestSize, status)
 }
 
-pub fn unknown_encoding(encoding: &str) -> Status {
+pub(crate) fn unknown_encoding(encoding: &str) -> Status {
     Status::unimplemented(format!(
         "grpc: Decompressor is not installed for grpc-encoding {encoding:?}"
     ))
 }
 
-pub fn undecompressable(error: &std::io::Error) -> Status {
+pub(crate) fn undecompressable(error: &std::io::Error) -> Status {
     Status::internal(format!("grpc: failed to decompress the message: {error}"))
 }
 
-pub fn decompressed_too_large(limit: usize) -> Status {
+pub(crate) fn decompressed_too_large(limit: usize) -> Status {
     let status = Status::resource_exhausted(format!(
         "grpc: received message after decompression larger than max {limit}"
     ));
     refused(Refusal::RequestSize, status)
 }
 
-pub fn unknown_payload_format(flag: u8) -> Status {
+pub(crate) fn unknown_payload_format(flag: u8) -> Status {
     Status::internal(format!("grpc: received unexpected payload format {flag}"))
 }
 
-pub fn not_post(method: &str) -> Status {
+pub(crate) fn not_post(method: &str) -> Status {
     Status::internal(format!(
         "Received a HEADERS frame with :method {method:?} which should be POST"
     ))
 }
 
-pub fn malformed_timeout(text: &str) -> Status {
+pub(crate) fn malformed_timeout(text: &str) -> Status {
     Status::internal(format!(
         "malformed grpc-timeout: {text:?} must be at most eight digits followed by one of H, M, \
          S, m, u, n"
     ))
 }
 
-pub fn unexpected_compression() -> Status {
+pub(crate) fn unexpected_compression() -> Status {
     Status::internal("grpc: compressed flag set with identity or empty encoding")
 }
 
@@ -168,7 +168,7 @@ pub fn undecodable(error: &prost::DecodeError) -> Status {
     Status::internal(format!("grpc: error unmarshalling request: {error}"))
 }
 
-pub fn one_message_too_many() -> Status {
+pub(crate) fn one_message_too_many() -> Status {
     Status::internal(
         "this method accepts a single request message, but the client sent a second message",
     )
@@ -184,29 +184,29 @@ pub fn canceled() -> Status {
 }
 
 /// The error for a request body that could not be read.
-pub fn of_body(error: &(dyn std::error::Error + 'static)) -> Status {
+pub(crate) fn of_body(error: &(dyn std::error::Error + 'static)) -> Status {
     let mut causes = std::iter::successors(Some(error), |error| error.source());
     causes.find_map(|cause| cause.downcast_ref().copied()).map_or_else(canceled, memory_full)
 }
 
-pub fn json_too_large(limit: usize) -> Status {
+pub(crate) fn json_too_large(limit: usize) -> Status {
     let status = Status::resource_exhausted(format!(
         "etcdserver: the request has more than {limit} bytes, the most that is taken as JSON"
     ));
     refused(Refusal::RequestSize, status)
 }
 
-pub fn invalid_json(error: &serde_json::Error) -> Status {
+pub(crate) fn invalid_json(error: &serde_json::Error) -> Status {
     let what = if error.is_data() { "invalid request" } else { "invalid JSON" };
     Status::invalid_argument(format!("{what}: {error}"))
 }
 
 /// A WebSocket handshake that violates RFC 6455.
-pub fn no_websocket(rule: &str) -> Status {
+pub(crate) fn no_websocket(rule: &str) -> Status {
     Status::invalid_argument(format!("a WebSocket request must {rule}"))
 }
 
-pub fn request_never_ends(timeout: Duration) -> Status {
+pub(crate) fn request_never_ends(timeout: Duration) -> Status {
     let status = Status::deadline_exceeded(format!(
         "etcdserver: the request did not end within {} seconds",
         timeout.as_secs()
@@ -214,25 +214,25 @@ pub fn request_never_ends(timeout: Duration) -> Status {
     refused(Refusal::SlowRequest, status)
 }
 
-pub fn request_too_slow() -> Status {
+pub(crate) fn request_too_slow() -> Status {
     let status = Status::deadline_exceeded(
         "etcdserver: the client sent less than 64 KiB/s for 10 s while others waited for its requests' memory",
     );
     refused(Refusal::SlowRequest, status)
 }
 
-pub fn too_many_json_requests(max: u32) -> Status {
+pub(crate) fn too_many_json_requests(max: u32) -> Status {
     let status = Status::resource_exhausted(format!(
         "etcdserver: {max} requests over JSON are under way, the most that --max-concurrent-streams allows"
     ));
     refused(Refusal::JsonRequests, status)
 }
 
-pub fn invalid_timeout(text: &str) -> Status {
+pub(crate) fn invalid_timeout(text: &str) -> Status {
     Status::invalid_argument(format!("invalid grpc-timeout: {text}"))
 }
 
-pub fn watch_response_too_large(limit: usize) -> Status {
+pub(crate) fn watch_response_too_large(limit: usize) -> Status {
     let status = Status::resource_exhausted(format!(
         "grpc: trying to send message larger than max (more than {limit} bytes); enable the \
          fragment option on the watch"
@@ -241,20 +241,20 @@ pub fn watch_response_too_large(limit: usize) -> Status {
 }
 
 /// Clients resume their watchers after this code, and then learn of the compaction.
-pub fn watch_interrupted() -> Status {
+pub(crate) fn watch_interrupted() -> Status {
     Status::unavailable(
         "etcdserver: a large revision was compacted or became unreadable while it was being sent",
     )
 }
 
-pub fn snapshot_not_read() -> Status {
+pub(crate) fn snapshot_not_read() -> Status {
     let status = Status::deadline_exceeded(
         "etcdserver: the snapshot was read too slowly; save it on a machine nearer to this member",
     );
     refused(Refusal::SlowReader, status)
 }
 
-pub fn of_export(error: &ExportError) -> Status {
+pub(crate) fn of_export(error: &ExportError) -> Status {
     match error {
         ExportError::State(_) | ExportError::Consensus(_) | ExportError::Length { .. } => {
             internal(error)
@@ -263,7 +263,7 @@ pub fn of_export(error: &ExportError) -> Status {
     }
 }
 
-pub fn response_too_large(limit: usize) -> Status {
+pub(crate) fn response_too_large(limit: usize) -> Status {
     let status = Status::resource_exhausted(format!(
         "grpc: trying to send message larger than max (more than {limit} bytes); \
          use a limit or RangeStream"
@@ -271,7 +271,7 @@ pub fn response_too_large(limit: usize) -> Status {
     refused(Refusal::ResponseSize, status)
 }
 
-pub fn response_exceeds_memory(limit: usize) -> Status {
+pub(crate) fn response_exceeds_memory(limit: usize) -> Status {
     let status = Status::resource_exhausted(format!(
         "etcdserver: the request needs more than the {limit} bytes that this member's memory \
          allows; request fewer keys at a time, or give the member more memory (see --memory-limit)"
@@ -280,12 +280,12 @@ pub fn response_exceeds_memory(limit: usize) -> Status {
 }
 
 /// A write was refused before it was proposed, because its response could not be sent.
-pub fn not_applied(reason: &Status) -> Status {
+pub(crate) fn not_applied(reason: &Status) -> Status {
     Status::new(reason.code(), format!("{}; nothing was written", reason.message()))
 }
 
 /// A write was applied, but its response cannot be sent.
-pub fn applied_without_response(revision: i64, reason: &Status) -> Status {
+pub(crate) fn applied_without_response(revision: i64, reason: &Status) -> Status {
     let why = reason.message();
     let text = format!(
         "etcdserver: the request was applied at revision {revision}; its response is lost: {why}"
@@ -303,7 +303,7 @@ pub fn memory_full(full: Full) -> Status {
 
 /// A request was refused before it was executed. etcd's clients retry only after this code, and only
 /// if they do not know the text under another one; docs/internals/decisions.md has the details.
-pub fn rate_limited(kind: &str, name: &str) -> Status {
+pub(crate) fn rate_limited(kind: &str, name: &str) -> Status {
     let status = Status::unavailable(format!(
         "etcdserver: {} for {kind} {name}; the request was not executed, {}",
         Phrase::RateLimit,
@@ -322,18 +322,18 @@ pub fn is_unrecorded(status: &Status) -> bool {
     Phrase::AuditLog.is_in(status.message())
 }
 
-pub fn too_many_alarms(limit: usize) -> Status {
+pub(crate) fn too_many_alarms(limit: usize) -> Status {
     let status = Status::resource_exhausted(format!(
         "etcdserver: too many alarms are raised, {limit} are allowed"
     ));
     refused(Refusal::Alarms, status)
 }
 
-pub fn above_max(name: &str, value: usize, max: usize) -> Status {
+pub(crate) fn above_max(name: &str, value: usize, max: usize) -> Status {
     Status::invalid_argument(format!("etcdserver: {name} is {value}, and may be at most {max}"))
 }
 
-pub fn too_many_walks() -> Status {
+pub(crate) fn too_many_walks() -> Status {
     let status = Status::resource_exhausted(
         "etcdserver: too many calls of du or ls are waiting; try again later",
     );

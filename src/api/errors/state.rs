@@ -35,7 +35,7 @@ impl From<CheckError> for Status {
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 const FUTURE: &str = "etcdserver: mvcc: required revision is a future revision";
 
-pub fn of_apply(error: ApplyError) -> Status {
+pub(crate) fn of_apply(error: ApplyError) -> Status {
     match error {
         ApplyError::KeyNotFound => Status::invalid_argument("etcdserver: key not found"),
         ApplyError::LeaseNotFound => Status::not_found("etcdserver: requested lease not found"),
@@ -93,7 +93,7 @@ pub fn of_apply(error: ApplyError) -> Status {
     }
 }
 
-pub fn of_read(error: &ReadError) -> Status {
+pub(crate) fn of_read(error: &ReadError) -> Status {
     match error {
         ReadError::Compacted => Status::out_of_range(COMPACTED),
         ReadError::FutureRevision => Status::out_of_range(FUTURE),
@@ -103,7 +103,7 @@ pub fn of_read(error: &ReadError) -> Status {
     }
 }
 
-pub fn of_limit(error: LimitError) -> Status {
+pub(crate) fn of_limit(error: LimitError) -> Status {
     let text = format!("etcdserver: {error}");
     if error == LimitError::TooMany {
         Status::failed_precondition(text)
@@ -112,7 +112,7 @@ pub fn of_limit(error: LimitError) -> Status {
     }
 }
 
-pub fn limits_unsupported(member: MemberId) -> Status {
+pub(crate) fn limits_unsupported(member: MemberId) -> Status {
     Status::failed_precondition(format!(
         "etcdserver: member {member} has not started yet, or runs a release without limits; \
          start, upgrade or remove it first"

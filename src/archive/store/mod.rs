@@ -222,7 +222,7 @@ impl Store {
 
     /// Removes the half-written files and empty folders that killed agents left in a directory. In a
     /// bucket that is the job of a lifecycle rule, since object_store cannot list unfinished uploads.
-    pub async fn remove_leftovers(&self) -> Result<(), ArchiveError> {
+    pub(crate) async fn remove_leftovers(&self) -> Result<(), ArchiveError> {
         match &self.backend {
             Backend::Directory(directory) => {
                 self.request("clean up", "", directory.remove_leftovers()).await

@@ -9,7 +9,7 @@ const OCTETS: u8 = 0x04;
 const VERSION: &[u8] = &[0x02, 0x01, 0x00];
 
 /// Wraps a private key in PKCS#8; `kind` is its encoded `AlgorithmIdentifier`.
-pub fn envelope(kind: &[u8], key: &[u8]) -> Vec<u8> {
+pub(crate) fn envelope(kind: &[u8], key: &[u8]) -> Vec<u8> {
     let mut inner = Vec::with_capacity(key.len() + 64);
     inner.extend_from_slice(VERSION);
     inner.extend_from_slice(kind);

@@ -17,7 +17,7 @@ pub fn site(address: IpAddr) -> IpAddr {
 
 /// Whether a DNS SAN matches a host, ignoring case. `*` matches exactly the first label (RFC 6125,
 /// section 6.4.3).
-pub fn name_matches(name: &str, host: &str) -> bool {
+pub(crate) fn name_matches(name: &str, host: &str) -> bool {
     let below = |suffix: &str| {
         let parts = host.split_once('.');
         parts.is_some_and(|(first, rest)| !first.is_empty() && rest.eq_ignore_ascii_case(suffix))

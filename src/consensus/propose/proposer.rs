@@ -200,14 +200,14 @@ impl Proposer {
     /// Like [`Self::propose`], for a decision that this member made as the leader of `term`. It is
     /// never forwarded to another leader; once the term is over it fails with
     /// [`ProposeError::LeaderChanged`].
-    pub async fn propose_in(&self, term: u64, op: Op) -> Result<Outcome, ProposeError> {
+    pub(crate) async fn propose_in(&self, term: u64, op: Op) -> Result<Outcome, ProposeError> {
         self.submit(&Caller::Member, op, Some(term)).await
     }
 
     /// Blocks LeaseGrant requests for `ids` from entering the log of the leader of `term`, and
     /// waits until all earlier entries are applied. Until the returned fence is dropped, none of
     /// these IDs can come to name a new lease.
-    pub async fn fence_grants(
+    pub(crate) async fn fence_grants(
         &self,
         term: u64,
         ids: Vec<LeaseId>,

@@ -41,9 +41,8 @@ pub use metrics::Metrics;
 pub use refusals::Refusal;
 pub use request_body::RequestBody;
 pub use serve::{Serving, serve};
-pub use socket::dialer::{
-    Connection, DialError, check_http2, dial, dial_as, dial_from, dial_over, dial_with,
-};
+pub(crate) use socket::dialer::check_http2;
+pub use socket::dialer::{Connection, DialError, dial, dial_as, dial_from, dial_over, dial_with};
 pub use socket::forward::forward_ends;
 pub use socket::forward::forward_writes;
 pub use socket::inherited::Inherited;

@@ -55,7 +55,12 @@ impl Ca {
     }
 
     /// Creates an intermediate CA that may sign only leaves and expires no later than this CA.
-    pub fn subordinate(&self, name: &str, validity: Validity, key: Key) -> Result<Self, CertError> {
+    pub(crate) fn subordinate(
+        &self,
+        name: &str,
+        validity: Validity,
+        key: Key,
+    ) -> Result<Self, CertError> {
         let constraints = BasicConstraints::Constrained(0);
         Self::make(name, validity.within(self.until), key, Some(&self.issuer), constraints)
     }
@@ -149,7 +154,7 @@ impl Ca {
     }
 
     /// Issues a leaf certificate for an existing key.
-    pub fn issue_for(&self, leaf: &Leaf, key: &Key) -> Result<Issued, CertError> {
+    pub(crate) fn issue_for(&self, leaf: &Leaf, key: &Key) -> Result<Issued, CertError> {
         let (certificate, serial) = self.sign(leaf, key)?;
         Ok(Issued { certificate, key: key.secret(), serial })
     }

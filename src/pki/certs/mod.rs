@@ -20,10 +20,11 @@ pub use crl_file::{RevocationList, Revoked};
 pub use issue::{Issued, Leaf, Purpose, Validity};
 pub use key::{Key, KeyType, Secret};
 pub use names::{full_name, host_name, own_names};
+pub(crate) use pki::condemned;
 pub use pki::{
     ADMIN, Action, CaFile, Files, INSECURE, IssuedRecord, Layout, Lifetimes, MachineId, Phase, Pki,
-    Renewals, RevokedName, ServerNames, Side, Step, Trusted, check_name, condemned, make_dir,
-    no_ca, separate_cas, set_cas_aside, sibling,
+    Renewals, RevokedName, ServerNames, Side, Step, Trusted, check_name, make_dir, no_ca,
+    separate_cas, set_cas_aside, sibling,
 };
 pub use pki::{PublicTrust, RootFit, RootKey, SavedTrust, Vouched};
 pub use request::Request;

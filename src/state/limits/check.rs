@@ -5,7 +5,7 @@ use etcd_proto::load::subject::Kind;
 use etcd_proto::load::{Limit, Subject};
 
 /// Max number of limits. It also bounds the series of their metrics.
-pub const MAX_LIMITS: usize = 1024;
+pub(crate) const MAX_LIMITS: usize = 1024;
 const MAX_NAME_BYTES: usize = 1024;
 
 /// Why a limit cannot be set.

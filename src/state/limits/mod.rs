@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message;
 
-pub use check::{LimitError, MAX_LIMITS, check, check_subject};
+pub(crate) use check::MAX_LIMITS;
+pub use check::{LimitError, check, check_subject};
 pub use growth::Exceeded;
 pub(super) use growth::{Write, exceeded};
 pub(super) use quotas::Quotas;

@@ -16,8 +16,8 @@ use zeroize::Zeroizing;
 use etcd_base::tasks::FairQueue;
 
 /// The range of the bcrypt cost; each step doubles the work.
-pub const MIN_COST: u32 = 4;
-pub const MAX_COST: u32 = 31;
+pub(crate) const MIN_COST: u32 = 4;
+pub(crate) const MAX_COST: u32 = 31;
 /// bcrypt uses at most 72 bytes; Go's bcrypt also refuses longer passwords.
 pub const MAX_PASSWORD_BYTES: usize = 72;
 

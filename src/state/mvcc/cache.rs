@@ -63,7 +63,7 @@ impl ValueCache {
     }
 
     /// Caches a record after a read miss and grows the budget.
-    pub fn insert_missed(&self, at: Revision, record: &Bytes) {
+    pub(crate) fn insert_missed(&self, at: Revision, record: &Bytes) {
         if record.len() <= MAX_RECORD_BYTES
             && let Some(shard) = self.shard(at)
         {

@@ -19,12 +19,12 @@ pub const PAGE_BYTES: usize = 4096;
 /// Size of the page header, which precedes the elements.
 pub const HEADER_BYTES: usize = 16;
 /// Size of a leaf element, and of a branch element.
-pub const ELEMENT_BYTES: usize = 16;
+pub(crate) const ELEMENT_BYTES: usize = 16;
 /// Freelist page ID that means "not stored": bbolt then finds the free pages when it opens the
 /// file.
-pub const NO_FREE_LIST: u64 = u64::MAX;
+pub(crate) const NO_FREE_LIST: u64 = u64::MAX;
 /// Flag of a leaf element whose value is a bucket.
-pub const NESTED_BUCKET: u32 = 1;
+pub(crate) const NESTED_BUCKET: u32 = 1;
 
 const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;

@@ -100,7 +100,7 @@ impl Cipher {
     }
 
     /// A keyed hash of `name`, under which something can be found without showing the name.
-    pub fn pseudonym(&self, name: &[u8]) -> Vec<u8> {
+    pub(crate) fn pseudonym(&self, name: &[u8]) -> Vec<u8> {
         hmac::sign(&self.0.names, name).as_ref().to_vec()
     }
 

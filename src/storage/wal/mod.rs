@@ -71,9 +71,9 @@ use recover::Opened;
 use segment_pool::SegmentPool;
 use shared::{Call, Done, Failure, Shared, Task};
 pub use types::{
-    Frame, LogPos, MAX_ID, MAX_MARK, MAX_PAYLOAD, MIN_SEGMENT, NEW_WAL_BYTES, Observer, Positions,
-    Recovered, Synced, Torn, WalOptions,
+    Frame, LogPos, NEW_WAL_BYTES, Observer, Positions, Recovered, Synced, Torn, WalOptions,
 };
+pub(crate) use types::{MAX_ID, MAX_MARK, MAX_PAYLOAD, MIN_SEGMENT};
 use writer::Writer;
 
 /// WAL segment sizes are rounded up to a multiple of this many bytes. It is part of the format,

@@ -36,11 +36,11 @@ pub struct Frame {
 }
 
 /// Longest encoded log id, in bytes.
-pub const MAX_ID: usize = 255;
+pub(crate) const MAX_ID: usize = 255;
 /// Longest vote or committed mark, in bytes.
-pub const MAX_MARK: usize = 512;
+pub(crate) const MAX_MARK: usize = 512;
 /// Longest payload of one entry, in bytes.
-pub const MAX_PAYLOAD: usize = 1 << 30;
+pub(crate) const MAX_PAYLOAD: usize = 1 << 30;
 
 /// Measurements of one write and its fdatasync, for metrics.
 #[derive(Clone, Copy, Debug)]
@@ -75,7 +75,7 @@ pub struct WalOptions {
 }
 
 /// The smallest allowed size of a WAL segment, in bytes.
-pub const MIN_SEGMENT: u64 = 8 << 10;
+pub(crate) const MIN_SEGMENT: u64 = 8 << 10;
 const DEFAULT_SEGMENT: u64 = 16 << 20;
 pub(super) const MAX_SPARES: usize = 2;
 /// The disk space of a new WAL in use: its segment and the spares.

@@ -91,7 +91,7 @@ pub async fn dial_from(
 /// Checks on a separate connection that a plaintext server responds with HTTP/2. A hung server
 /// still accepts connections, and might execute a request sent to it much later. With TLS the
 /// handshake serves as this check.
-pub async fn check_http2(url: &Url) -> Result<(), DialError> {
+pub(crate) async fn check_http2(url: &Url) -> Result<(), DialError> {
     let (mut connection, _) = connect(url, None, None, None).await?;
     let exchange = async {
         connection.write_all(CLIENT_PREFACE).await?;

@@ -211,7 +211,7 @@ impl Layout {
     }
 
     /// The issuer service's own server certificate, or its client certificate for the cluster.
-    pub fn issuer_pair(&self, purpose: Purpose) -> Files {
+    pub(crate) fn issuer_pair(&self, purpose: Purpose) -> Files {
         match purpose {
             Purpose::Client => self.of_issuer().files("ca/issuer/client"),
             Purpose::Server | Purpose::Peer => self.of_issuer().files("ca/issuer/server"),

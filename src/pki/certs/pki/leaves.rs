@@ -283,7 +283,7 @@ impl Pki {
 
     /// The parameters for renewing a certificate; `None` if no CA here issued it. It keeps its
     /// lifetime, unless that was cut short by its CA's expiry.
-    pub fn renewal_of(&self, info: &CertificateInfo) -> Result<Option<Leaf>, CertError> {
+    pub(crate) fn renewal_of(&self, info: &CertificateInfo) -> Result<Option<Leaf>, CertError> {
         let Some(purpose) = self.purpose(info)? else { return Ok(None) };
         let cut_short = self.expires_with_ca(info)?;
         let life = if cut_short { Lifetimes::default().leaf } else { info.life() };
@@ -304,7 +304,7 @@ impl Pki {
 
     /// Issues a certificate and key inside the CA directory, for the certificate issuer service.
     /// Its chain includes the root, for clients that know only the root's fingerprint.
-    pub fn make_own(&self, files: &Files, leaf: &Leaf) -> Result<(), CertError> {
+    pub(crate) fn make_own(&self, files: &Files, leaf: &Leaf) -> Result<(), CertError> {
         if let Some(dir) = files.certificate.parent() {
             self.make_own_dir(dir)?;
         }
@@ -319,7 +319,7 @@ impl Pki {
     }
 
     /// The CA chain, roots included, of the issuer service's own certificates.
-    pub fn own_tail(&self, side: Side) -> Result<String, CertError> {
+    pub(crate) fn own_tail(&self, side: Side) -> Result<String, CertError> {
         Ok(self.tail(side)? + &self.roots()?)
     }
 

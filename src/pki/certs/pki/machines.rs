@@ -37,7 +37,7 @@ impl MachineId {
         Self(signed_at(info).saturating_add(999))
     }
 
-    pub fn is_older_than(self, ca: &CertificateInfo) -> bool {
+    pub(crate) fn is_older_than(self, ca: &CertificateInfo) -> bool {
         self.0 < signed_at(ca)
     }
 }
@@ -80,7 +80,7 @@ impl Pki {
     }
 
     /// An ID above those of all known machines of this name, even if a clock was wrong.
-    pub fn new_machine_id(&self, name: &str) -> Result<MachineId, CertError> {
+    pub(crate) fn new_machine_id(&self, name: &str) -> Result<MachineId, CertError> {
         let issued = self.issued()?;
         let renewals = self.renewals(&issued)?;
         let earlier = issued.iter().filter(|info| info.is_of_machine() && info.is_held_by(name));
@@ -123,7 +123,7 @@ impl Pki {
     }
 
     /// Revokes what [`Self::lost_cas`] have signed for the holders with these marks.
-    pub fn revoke_unrecorded(&self, marks: &[String]) -> Result<(), CertError> {
+    pub(crate) fn revoke_unrecorded(&self, marks: &[String]) -> Result<(), CertError> {
         for side in Side::ALL {
             let mut list = RevocationList::default();
             for (lost, _) in self.lost_cas(side)? {

@@ -34,7 +34,8 @@ pub use public_trust::PublicTrust;
 pub use recovery::RootKey;
 pub use renewals::Renewals;
 pub use replication::IssuedRecord;
-pub use revoked_names::{RevokedName, condemned};
+pub use revoked_names::RevokedName;
+pub(crate) use revoked_names::condemned;
 pub use rotation::{Phase, Trusted};
 pub use server_names::ServerNames;
 pub use transfer::{CaFile, separate_cas, set_cas_aside};
@@ -196,7 +197,7 @@ impl Pki {
 
     /// The owner to give new files inside the CA directory, so that the service can still use them;
     /// `None` unless running as root.
-    pub fn ca_owner(&self) -> Option<Owner> {
+    pub(crate) fn ca_owner(&self) -> Option<Owner> {
         self.ca_owner
     }
 
@@ -230,7 +231,7 @@ impl Pki {
     }
 
     /// Creates a directory inside the CA directory, if it is missing.
-    pub fn make_own_dir(&self, dir: &Path) -> Result<(), CertError> {
+    pub(crate) fn make_own_dir(&self, dir: &Path) -> Result<(), CertError> {
         make_dir(dir, 0o700, self.ca_owner)
     }
 }

@@ -33,7 +33,7 @@ impl Renewals {
     }
 
     /// Those of `others` that are tied to no member, and are in one series with one of `held`.
-    pub fn untied<'a>(
+    pub(crate) fn untied<'a>(
         &self,
         held: &[CertificateInfo],
         others: &'a [CertificateInfo],

@@ -52,13 +52,13 @@ impl Pki {
     }
 
     /// One digest for each group of records.
-    pub fn record_digests(&self) -> Vec<u64> {
+    pub(crate) fn record_digests(&self) -> Vec<u64> {
         self.buckets().iter().map(digest).collect()
     }
 
     /// The records of groups whose digests differ from the caller's, beginning with the group
     /// `from`. If there are more, also returns the group to continue with.
-    pub fn records_unlike(
+    pub(crate) fn records_unlike(
         &self,
         digests: &[u64],
         from: usize,
@@ -82,7 +82,7 @@ impl Pki {
 
     /// Stores the records that are new here. None is taken once new CAs sign: whoever has the old
     /// keys can pose as an issuer, and a record would get its certificate renewed by the new ones.
-    pub fn merge_records(&self, records: &[IssuedRecord]) -> Result<(), CertError> {
+    pub(crate) fn merge_records(&self, records: &[IssuedRecord]) -> Result<(), CertError> {
         if matches!(self.trusted()?.phase, Phase::Reissuing | Phase::Finishing) {
             return Ok(());
         }
@@ -116,7 +116,11 @@ impl Pki {
 
     /// Takes over the greater generation of an issuer that trusts the same client CAs. An aborted
     /// rotation leaves it so, and members would ignore a later rotation that counts from less.
-    pub fn merge_generation(&self, generation: u64, client_cas: &str) -> Result<(), CertError> {
+    pub(crate) fn merge_generation(
+        &self,
+        generation: u64,
+        client_cas: &str,
+    ) -> Result<(), CertError> {
         let own = self.trusted()?;
         let is_behind = own.phase == Phase::Settled && own.generation < generation;
         if is_behind && self.ca_certificates(Side::Client)? == client_cas {

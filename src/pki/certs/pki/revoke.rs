@@ -32,7 +32,7 @@ impl Pki {
     }
 
     /// Whether any certificate for this public key has been revoked.
-    pub fn has_revoked(&self, key: &[u8]) -> Result<bool, CertError> {
+    pub(crate) fn has_revoked(&self, key: &[u8]) -> Result<bool, CertError> {
         for info in self.issued()? {
             if info.public_key == key && self.is_revoked(&info)? {
                 return Ok(true);
@@ -74,7 +74,10 @@ impl Pki {
 
     /// Like [`Self::revoke`], for certificates of both sides. One of a replaced CA goes on both CRLs.
     /// The members' comes last, because a member that repeats its departure needs its certificate.
-    pub fn revoke_all(&self, certificates: &[CertificateInfo]) -> Result<Vec<Step>, CertError> {
+    pub(crate) fn revoke_all(
+        &self,
+        certificates: &[CertificateInfo],
+    ) -> Result<Vec<Step>, CertError> {
         let mut steps = Vec::new();
         for side in Side::ALL {
             let own = self.of_side(side, certificates)?;
@@ -86,7 +89,7 @@ impl Pki {
     }
 
     /// The certificates that belong on the CRL of `side`.
-    pub fn of_side(
+    pub(crate) fn of_side(
         &self,
         side: Side,
         certificates: &[CertificateInfo],

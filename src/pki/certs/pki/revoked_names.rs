@@ -56,7 +56,7 @@ impl RevokedName {
 /// Of the records of an issuer that did not know of `names`, those that must be revoked. Each has
 /// its predecessor's serial number in hex. `vouched` are the serial numbers that an issuer which did
 /// know holds valid; they and their renewals stay.
-pub fn condemned(
+pub(crate) fn condemned(
     names: &[RevokedName],
     records: &[(CertificateInfo, String)],
     vouched: &BTreeSet<String>,
@@ -99,20 +99,27 @@ impl Pki {
         Ok(read_json(&self.layout.revoked_names())?.unwrap_or_default())
     }
 
-    pub fn revoked_names_digest(&self) -> Result<u64, CertError> {
+    pub(crate) fn revoked_names_digest(&self) -> Result<u64, CertError> {
         Ok(digest(
             &self.revoked_names()?.iter().map(|name| name.id.to_be_bytes().to_vec()).collect(),
         ))
     }
 
     /// Those of `names` that are not known here.
-    pub fn unknown_names(&self, names: &[RevokedName]) -> Result<Vec<RevokedName>, CertError> {
+    pub(crate) fn unknown_names(
+        &self,
+        names: &[RevokedName],
+    ) -> Result<Vec<RevokedName>, CertError> {
         let known: BTreeSet<u64> = self.revoked_names()?.iter().map(|name| name.id).collect();
         Ok(names.iter().filter(|name| !known.contains(&name.id)).cloned().collect())
     }
 
     /// Fails if the list has no room for an operator's revocation. A machine can always leave.
-    pub fn check_room_for(&self, names: &[RevokedName], has_match: bool) -> Result<(), CertError> {
+    pub(crate) fn check_room_for(
+        &self,
+        names: &[RevokedName],
+        has_match: bool,
+    ) -> Result<(), CertError> {
         let count = self.revoked_names()?.len();
         let limit = if has_match { MAX_NAMES } else { MAX_UNMATCHED_NAMES };
         let is_leaving = names.iter().any(|name| name.is_machine);
@@ -129,7 +136,7 @@ impl Pki {
     }
 
     /// Applies revocations that are new here. One that is for this machine's issuer retires it.
-    pub fn add_revoked_names(
+    pub(crate) fn add_revoked_names(
         &self,
         new: &[RevokedName],
         vouched: &BTreeSet<String>,
@@ -181,13 +188,13 @@ impl Pki {
     }
 
     /// Whether a certificate without a record could be one that a revocation of its name has missed.
-    pub fn may_have_escaped(&self, info: &CertificateInfo) -> Result<bool, CertError> {
+    pub(crate) fn may_have_escaped(&self, info: &CertificateInfo) -> Result<bool, CertError> {
         Ok(self.revoked_names()?.iter().any(|name| name.covers(info)) && !self.is_recorded(info)?)
     }
 
     /// The name of the client CA whose key the other issuers have. New CAs are not passed on before
     /// their rotation has finished.
-    pub fn shared_ca_name(&self) -> Result<String, CertError> {
+    pub(crate) fn shared_ca_name(&self) -> Result<String, CertError> {
         let at = usize::from(self.trusted()?.phase == Phase::Reissuing);
         let cas =
             self.hierarchies()?.get(at).map(|shared| shared.issuing(Side::Client)).transpose()?;
@@ -214,7 +221,7 @@ impl Pki {
         write_json(&self.layout.machine_name(), &name, self.ca_owner)
     }
 
-    pub fn own_issuer_mark(&self) -> Result<Option<String>, CertError> {
+    pub(crate) fn own_issuer_mark(&self) -> Result<Option<String>, CertError> {
         Ok(self.machine_name()?.map(|name| issuer_mark(&member_mark(&name))))
     }
 

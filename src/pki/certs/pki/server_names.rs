@@ -120,7 +120,7 @@ impl Pki {
     }
 
     /// None is taken once new CAs sign, since whoever has the old keys can pose as an issuer.
-    pub fn merge_server_names(&self, names: &[ServerName]) -> Result<(), CertError> {
+    pub(crate) fn merge_server_names(&self, names: &[ServerName]) -> Result<(), CertError> {
         if names.is_empty() || matches!(self.trusted()?.phase, Phase::Reissuing | Phase::Finishing)
         {
             return Ok(());

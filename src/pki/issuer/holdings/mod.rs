@@ -155,7 +155,11 @@ impl Holdings {
     }
 
     /// A member that would lose its certificates if those of `holder` were revoked.
-    pub fn dependent<'a>(&self, holder: &Holder, members: &'a [Member]) -> Option<&'a Member> {
+    pub(crate) fn dependent<'a>(
+        &self,
+        holder: &Holder,
+        members: &'a [Member],
+    ) -> Option<&'a Member> {
         members.iter().find(|member| {
             holder.is_called(&member.name)
                 || self.polled_with(&member.name, member.id).is_some_and(|peer| holder.holds(peer))

@@ -37,7 +37,7 @@ impl Holdings {
         self.has_lost_records() && self.lost_cas.iter().all(is_later)
     }
 
-    pub fn has_lost_records(&self) -> bool {
+    pub(crate) fn has_lost_records(&self) -> bool {
         !self.lost_cas.is_empty()
     }
 

@@ -22,7 +22,7 @@ pub struct Reclaimable {
 impl Root {
     /// The compactions above `compacted` and up to `revision` that free something, ascending in
     /// revision and in bytes. Walks the whole index.
-    pub fn reclaimable(&self, compacted: i64, revision: i64) -> Vec<Reclaimable> {
+    pub(crate) fn reclaimable(&self, compacted: i64, revision: i64) -> Vec<Reclaimable> {
         let first = compacted.max(0) + 1;
         if revision < first {
             return Vec::new();

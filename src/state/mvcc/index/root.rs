@@ -120,7 +120,7 @@ impl Root {
 
     /// The newest record of the key at or below main revision `rev`; `None` if there is none or it
     /// is a tombstone.
-    pub fn get_at(&self, key: &[u8], rev: i64) -> Option<Revision> {
+    pub(crate) fn get_at(&self, key: &[u8], rev: i64) -> Option<Revision> {
         self.slot(key)?.at(rev)
     }
 
@@ -148,7 +148,7 @@ impl Root {
     }
 
     /// As [`Self::for_each`], with the length of each key, which spares putting it together.
-    pub fn for_each_length(&self, range: &KeyRange, mut visit: impl FnMut(usize, KeyMeta)) {
+    pub(crate) fn for_each_length(&self, range: &KeyRange, mut visit: impl FnMut(usize, KeyMeta)) {
         if let KeyRange::Single(key) = range {
             return self.get(key).into_iter().for_each(|meta| visit(key.len(), meta));
         }
@@ -163,7 +163,7 @@ impl Root {
     }
 
     /// Visits the live keys of a range in descending order until the visitor breaks.
-    pub fn for_each_rev(
+    pub(crate) fn for_each_rev(
         &self,
         range: &KeyRange,
         mut visit: impl FnMut(&[u8], KeyMeta) -> ControlFlow<()>,
@@ -173,7 +173,7 @@ impl Root {
 
     /// Visits the keys of a range that were live at main revision `rev`, ascending, each with the
     /// revision of its value then.
-    pub fn for_each_at(
+    pub(crate) fn for_each_at(
         &self,
         range: &KeyRange,
         rev: i64,
@@ -184,7 +184,7 @@ impl Root {
 
     /// Visits the keys of a range that have records, live or not, ascending, each with the space of
     /// its records.
-    pub fn for_each_space(
+    pub(crate) fn for_each_space(
         &self,
         range: &KeyRange,
         mut visit: impl FnMut(&[u8], Space) -> ControlFlow<()>,
@@ -297,7 +297,7 @@ impl Root {
     }
 
     /// The live key that follows `skipped` others at or above `from`. Takes two walks down the tree.
-    pub fn nth_from(&self, from: &[u8], skipped: u64) -> Option<Bytes> {
+    pub(crate) fn nth_from(&self, from: &[u8], skipped: u64) -> Option<Bytes> {
         let mut node = &self.node;
         let mut rank = self.below(from).keys + skipped;
         loop {
@@ -330,18 +330,18 @@ impl Root {
     }
 
     /// [`Self::count`] and [`Self::live_bytes`] in one search.
-    pub fn count_and_bytes(&self, range: &KeyRange) -> (u64, u64) {
+    pub(crate) fn count_and_bytes(&self, range: &KeyRange) -> (u64, u64) {
         let live = self.live(range);
         (live.keys, live.bytes)
     }
 
     /// The length of the key plus that of its value; `None` if it is deleted or never existed.
-    pub fn live_size(&self, key: &[u8]) -> Option<u64> {
+    pub(crate) fn live_size(&self, key: &[u8]) -> Option<u64> {
         self.slot(key).filter(|slot| slot.is_live()).map(|slot| slot.live(key.len()).bytes)
     }
 
     /// How many keys of the range were live at main revision `rev`. Walks the range.
-    pub fn count_at(&self, range: &KeyRange, rev: i64) -> u64 {
+    pub(crate) fn count_at(&self, range: &KeyRange, rev: i64) -> u64 {
         if let KeyRange::Single(key) = range {
             return u64::from(self.get_at(key, rev).is_some());
         }

@@ -108,7 +108,7 @@ impl Index {
 
     /// Replays a stored tombstone even if the key is unknown: a compaction keeps a tombstone that
     /// lies exactly at its revision.
-    pub fn restore_tombstone(&mut self, key: &[u8], at: Revision) {
+    pub(crate) fn restore_tombstone(&mut self, key: &[u8], at: Revision) {
         self.write(key, Write::Delete(at));
     }
 
@@ -133,12 +133,12 @@ impl Index {
     /// Compacts up to `max_leaves` leaves at main revision `at`, starting at key `from`. Each key
     /// keeps its records above `at` and its newest one at or below `at`, unless that is a tombstone
     /// below `at`.
-    pub fn compact_step(&mut self, at: i64, from: Option<Bytes>, max_leaves: usize) -> Step {
+    pub(crate) fn compact_step(&mut self, at: i64, from: Option<Bytes>, max_leaves: usize) -> Step {
         self.compact_range_step(&KeyRange::From(Bytes::new()), at, from, max_leaves)
     }
 
     /// As [`Self::compact_step`], for the keys of a range alone.
-    pub fn compact_range_step(
+    pub(crate) fn compact_range_step(
         &mut self,
         range: &KeyRange,
         at: i64,

@@ -38,7 +38,7 @@ impl Pki {
     }
 
     /// Records a certificate that a trusted CA has signed elsewhere.
-    pub fn record_if_missing(&self, info: &CertificateInfo) -> Result<(), CertError> {
+    pub(crate) fn record_if_missing(&self, info: &CertificateInfo) -> Result<(), CertError> {
         let path = self.layout.issued(&info.serial);
         if path.exists() || self.purpose(info)?.is_none() {
             return Ok(());

@@ -130,7 +130,7 @@ impl Pki {
     }
 
     /// The trusted issuing CAs for client or peer ports in PEM, the signing one first.
-    pub fn ca_certificates(&self, side: Side) -> Result<String, CertError> {
+    pub(crate) fn ca_certificates(&self, side: Side) -> Result<String, CertError> {
         self.concatenate(|layout| layout.ca(side))
     }
 

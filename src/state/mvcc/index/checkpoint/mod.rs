@@ -24,9 +24,10 @@ use etcd_storage::disk_space::is_full;
 use etcd_storage::encryption::Cipher;
 use etcd_storage::gradual_removal;
 
+pub(crate) use read::load_chain;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) use read::read_unchecked;
-pub use read::{Chain, load, load_chain};
+pub use read::{Chain, load};
 
 /// The point in history that an index checkpoint reflects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -142,7 +143,7 @@ pub fn write(
 }
 
 /// As [`write()`], for an increment of the checkpoint at `path`.
-pub fn write_increment(
+pub(crate) fn write_increment(
     root: &Root,
     increment: Increment,
     path: &Path,

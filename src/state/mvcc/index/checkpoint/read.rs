@@ -45,7 +45,7 @@ pub fn load(
 
 /// As [`load`], with the increments that continue the checkpoint. If one of them is damaged, the
 /// index ends at an earlier revision.
-pub fn load_chain(
+pub(crate) fn load_chain(
     path: &Path,
     cipher: Option<&Cipher>,
 ) -> Result<Option<(Index, Chain)>, CheckpointError> {
