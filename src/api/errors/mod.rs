@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use tonic::Status;
 
-pub use activity::*;
+pub(crate) use activity::*;
 pub use audit::*;
-pub use auth::*;
-pub use consensus::*;
+pub(crate) use auth::*;
+pub(crate) use consensus::*;
 pub use state::*;
 
 use etcd_base::types::phrase::Phrase;

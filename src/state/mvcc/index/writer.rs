@@ -130,14 +130,14 @@ impl Index {
         (effect.after, effect.before)
     }
 
-    /// Compacts up to `max_leaves` leaves at main revision `at`, starting at key `from`. Each key
-    /// keeps its records above `at` and its newest one at or below `at`, unless that is a tombstone
-    /// below `at`.
+    #[cfg(test)]
     pub(crate) fn compact_step(&mut self, at: i64, from: Option<Bytes>, max_leaves: usize) -> Step {
         self.compact_range_step(&KeyRange::From(Bytes::new()), at, from, max_leaves)
     }
 
-    /// As [`Self::compact_step`], for the keys of a range alone.
+    /// Compacts up to `max_leaves` leaves of `range` at main revision `at`, starting at key `from`.
+    /// Each key keeps its records above `at` and its newest one at or below `at`, unless that is a
+    /// tombstone below `at`.
     pub(crate) fn compact_range_step(
         &mut self,
         range: &KeyRange,
