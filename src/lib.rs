@@ -32,6 +32,11 @@ pub mod config {
     ) -> Result<Loaded, Exit> {
         Launch::new(args, env).load(etcd_storage::datadir::contents)
     }
+
+    /// Validates the configuration file at `path` on its own.
+    pub fn check_file(path: &str) -> Checked {
+        etcd_config::check_file(path, etcd_storage::datadir::contents)
+    }
 }
 
 #[doc(inline)]
