@@ -54,7 +54,7 @@ class Cluster:
             self.wait_until_whole()
 
     def start_writer(self) -> None:
-        self.writer.start(lambda _: self.connect(random.choice(self.hosts.copy())), 0.25, keeps_connection=False)
+        self.writer.start(lambda _: self.connect(random.choice(self.hosts.copy()), 3), 0.25, keeps_connection=False)
 
     def add_host(self, name: str) -> Host:
         host = self.new_host(4)
@@ -80,15 +80,15 @@ class Cluster:
             client.log_in(name, password)
         self.headers = client.headers
 
-    def connect(self, host: Host) -> Client:
-        client = Client(host.address, self.tls, timeout=3)
+    def connect(self, host: Host, timeout: float) -> Client:
+        client = Client(host.address, self.tls, timeout=timeout)
         client.headers = self.headers
         return client
 
     @contextmanager
     def client(self, host: Host, purpose: str) -> Iterator[Client]:
         try:
-            with self.connect(host) as client:
+            with self.connect(host, 10) as client:
                 yield client
         except ERRORS as error:
             raise Failure(f"{host.name} does not serve {purpose}: {error!r}") from error

@@ -108,6 +108,7 @@ class Host(Shell):
     container: subprocess.Popen[bytes] | None = None
 
     def __init__(self, layers: list[Path], subnet: int, number: int) -> None:
+        self.layers = layers
         self.name = f"db{number}"
         self.label = f"host{10 * subnet + number}"
         self.folder = WORK / self.label
@@ -118,7 +119,8 @@ class Host(Shell):
         for folder in ("root", "upper", "work"):
             (self.folder / folder).mkdir(parents=True)
         lower = ":".join(map(str, [*layers, LAYERS / "base"]))
-        options = f"lowerdir={lower},upperdir={self.folder}/upper,workdir={self.folder}/work"
+        # Without redirect_dir, a directory of a lower layer cannot be renamed.
+        options = f"redirect_dir=on,lowerdir={lower},upperdir={self.folder}/upper,workdir={self.folder}/work"
         subprocess.run(["mount", "-t", "overlay", "-o", options, "overlay", self.root], check=True)
         self.write("/etc/hostname", f"{self.label}\n")
         # A successor takes over the network card, whose hardware address the others remember.

@@ -68,8 +68,8 @@ def use_old_gateway(lab: Lab) -> None:
     """etcd 3.3 serves its JSON API only under /v3beta."""
     connect = lab.connect
 
-    def connect_to_old_gateway(host: Host) -> Client:
-        client = connect(host)
+    def connect_to_old_gateway(host: Host, timeout: float) -> Client:
+        client = connect(host, timeout)
         request = client.connection.request
         client.connection.request = lambda method, path, *rest: request(method, path.replace("v3", "v3beta"), *rest)
         return client

@@ -176,11 +176,11 @@ class Lab(Cluster):
     def three(self) -> list[Machine]:
         return [self[number] for number in (1, 2, 3)]
 
-    def new_host(self, number: int, *disks: Path) -> Machine:
+    def new_host(self, number: int, *layers: Path) -> Machine:
         """It takes the place of any other with this number, and is still off."""
         if number in self.machines:
             self.machines.pop(number).destroy()
-        self.machines[number] = Machine(self, number, [*disks, *self.layers])
+        self.machines[number] = Machine(self, number, list(layers) or self.layers)
         self.install(self[number])
         return self[number]
 

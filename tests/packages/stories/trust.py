@@ -357,8 +357,9 @@ def play_stories(lab: Lab) -> list[str]:
     power_off(*lab.three())
     FORMED.mkdir()
     copy(FORMED, CLIENT, HOLDERS, SAFE)
-    for number in (1, 2, 3):
-        lab.machines.pop(number).destroy(FORMED / f"disk{number}")
+    layers = {number: [FORMED / f"disk{number}", *lab[number].layers] for number in (1, 2, 3)}
+    for number, (disk, *_) in layers.items():
+        lab.machines.pop(number).destroy(disk)
     failed = []
     for story in (revocations, retirements, successors, policy, total_loss, earlier_steps):
         for folder in (CLIENT, HOLDERS, SAFE):
@@ -366,10 +367,10 @@ def play_stories(lab: Lab) -> list[str]:
             copy(folder, FORMED / folder.name)
         lab.load_certificate()
         try:
-            power_on(*[lab.new_host(number, FORMED / f"disk{number}") for number in (1, 2, 3)])
+            power_on(*[lab.new_host(number, *layers[number]) for number in (1, 2, 3)])
             lab.is_whole_again()
             story(lab)
-        except Failure:
+        except Exception:
             lab.tell()
             traceback.print_exc()
             failed.append(story.__name__)
