@@ -1,6 +1,6 @@
 //! Lines of the tables for which our `etcdctl` differs from etcd's on purpose. Differences that the
 //! tables cannot show, because etcd's crashes, leaves something behind or never exits, are in
-//! `traps.rs`.
+//! `traps/`.
 //!
 //! In addition, any command may print `hint: ` lines on standard error, and our help has its own
 //! wording and examples.
