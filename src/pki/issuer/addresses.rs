@@ -106,7 +106,7 @@ mod tests {
 
     fn of(flags: &str) -> Addresses {
         let flags: Vec<_> = flags.split(' ').map(Into::into).collect();
-        Addresses::of_member(&etcd_config::load(&flags, []).unwrap().config)
+        Addresses::of_member(&etcd_config::Launch::new(&flags, []).load_unchecked())
     }
 
     #[test]
