@@ -317,7 +317,7 @@ pub struct Heartbeat {
     /// When the agent's takeover timeout ends, by its clock; `None` from an agent before 0.19.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires: Option<Time>,
-    /// In [`HEARTBEAT_SERIES`] only: the digest that [`HEARTBEAT`] had. If that object has changed
+    /// In `HEARTBEAT_SERIES` only: the digest that [`HEARTBEAT`] had. If that object has changed
     /// since, it is the newer heartbeat.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub supersedes: Option<u64>,

@@ -19,7 +19,7 @@ pub const IDENTITY: Flag<Vec<String>> =
 pub const ENCRYPT_TO: Flag<Vec<String>> =
     Flag::new("encrypt-to", "age public keys (age1...) to encrypt to");
 
-/// Loads [`KEY`], and [`OLD_KEYS`] if the command has that flag.
+/// Loads [`KEY`], and `OLD_KEYS` if the command has that flag.
 pub fn master_keys(values: &Values) -> Result<MasterKeys, Failure> {
     // An empty value is what an unset shell variable leaves, and must not mean plaintext.
     if values.given(&KEY) == Some("") {

@@ -312,7 +312,7 @@ pub(crate) fn rate_limited(kind: &str, name: &str) -> Status {
     refused(Refusal::RateLimit, status)
 }
 
-/// Whether a member has responded with [`rate_limited`].
+/// Whether a member has responded with `rate_limited`.
 pub fn is_rate_limited(status: &Status) -> bool {
     Phrase::RateLimit.is_in(status.message())
 }

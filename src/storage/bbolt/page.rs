@@ -91,7 +91,7 @@ impl Header {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeafElement {
-    /// Flags of a bbolt leaf element: zero, or [`NESTED_BUCKET`].
+    /// Flags of a bbolt leaf element: zero, or `NESTED_BUCKET`.
     pub flags: u32,
     /// Offset of the key from the start of this element; the value follows the key.
     pub position: u32,
@@ -183,7 +183,7 @@ pub struct Meta {
     pub page_bytes: u32,
     /// The root bucket, which holds all named buckets.
     pub root: Bucket,
-    /// ID of the freelist page, or [`NO_FREE_LIST`].
+    /// ID of the freelist page, or `NO_FREE_LIST`.
     pub free_list: u64,
     /// ID of the first page that was never allocated.
     pub high_water: u64,

@@ -222,7 +222,7 @@ impl Wal {
         });
     }
 
-    /// Saves a vote of at most [`MAX_MARK`] bytes; `done` is called when it and everything
+    /// Saves a vote of at most `MAX_MARK` bytes; `done` is called when it and everything
     /// appended before it is durable.
     pub fn save_vote(&self, vote: Bytes, done: impl FnOnce(io::Result<()>) + Send + 'static) {
         if vote.len() > MAX_MARK {
@@ -234,7 +234,7 @@ impl Wal {
         self.submit(Call::Vote(vote), Box::new(done), |_, _, _| Ok(()));
     }
 
-    /// Saves Raft's encoded commit position (at most [`MAX_MARK`] bytes) with the next WAL write.
+    /// Saves Raft's encoded commit position (at most `MAX_MARK` bytes) with the next WAL write.
     /// Losing it in a crash is harmless.
     pub fn save_committed(&self, committed: Bytes) {
         if committed.len() <= MAX_MARK {

@@ -13,7 +13,7 @@ use crate::encryption::Cipher;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogPos {
     pub index: u64,
-    /// Encoded log id, at most [`MAX_ID`] bytes.
+    /// Encoded log id, at most `MAX_ID` bytes.
     pub id: Bytes,
 }
 
@@ -29,9 +29,9 @@ pub(super) struct PosRef<'a> {
 pub struct Frame {
     /// Entries are appended with consecutive indexes.
     pub index: u64,
-    /// Encoded log id, at most [`MAX_ID`] bytes.
+    /// Encoded log id, at most `MAX_ID` bytes.
     pub id: Bytes,
-    /// The entry's contents, at most [`MAX_PAYLOAD`] bytes.
+    /// The entry's contents, at most `MAX_PAYLOAD` bytes.
     pub payload: Bytes,
 }
 
@@ -57,7 +57,7 @@ pub type Observer = Arc<dyn Fn(Synced) + Send + Sync>;
 
 #[derive(Clone)]
 pub struct WalOptions {
-    /// Size of a WAL segment file in bytes; at least [`MIN_SEGMENT`].
+    /// Size of a WAL segment file in bytes; at least `MIN_SEGMENT`.
     pub segment_bytes: u64,
     /// Whether to fdatasync WAL writes. If not, a power cut loses or damages acknowledged entries.
     pub fsync: bool,

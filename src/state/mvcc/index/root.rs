@@ -324,7 +324,7 @@ impl Root {
         self.live(range).keys
     }
 
-    /// The sum of [`Self::live_size`] over a range, in logarithmic time.
+    /// The sum of `Self::live_size` over a range, in logarithmic time.
     pub fn live_bytes(&self, range: &KeyRange) -> u64 {
         self.live(range).bytes
     }
