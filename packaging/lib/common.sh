@@ -61,7 +61,7 @@ check_key() {
 # The API's version comes first, so that the packages follow those of the Go etcd; README.md tells more.
 read_version() {
   local api ours
-  api=$(sed -n 's/^pub const DEFAULT_RELEASE: &str = "\(.*\)";$/\1/p' "$source/src/base/types/version.rs")
+  api=$(sed -n 's/^.*const DEFAULT_RELEASE: &str = "\(.*\)";$/\1/p' "$source/src/base/types/version.rs")
   ours=$(sed -n 's/^version = "\(.*\)"$/\1/p' "$source/Cargo.toml" | head -n 1)
   [[ -n $api && -n $ours ]] || fail "cannot read the version from src/base/types/version.rs or Cargo.toml"
   version=$api+$ours
