@@ -168,6 +168,33 @@ mod tests {
     use super::*;
 
     #[test]
+    fn each_mistake_is_reported_with_its_line() {
+        let role = |permissions: &str| format!("users: {{}}\nroles:\n  a: [{permissions}]");
+        for (text, expected) in [
+            (String::new(), ":1: `users` is missing"),
+            ("users:".to_owned(), "expected a map"),
+            ("users: {}\nrole: {}".to_owned(), ":2: unknown key \"role\""),
+            ("users:\n  a: [b]".to_owned(), ":2: unknown role \"b\""),
+            ("users:\n  a: root".to_owned(), ":2: expected a list"),
+            ("users:\n  a: []\n  a: []".to_owned(), ":3: "),
+            ("users:\n  root: []".to_owned(), ":2: the user root cannot be managed"),
+            ("users: {}\nroles: {root: []}".to_owned(), ":2: the role root is built in"),
+            (role("{prefix: a}"), ":3: `access` must be"),
+            (role("{prefix: null, access: read}"), ":3: expected a string"),
+            (role("{key: '', access: read}"), ":3: a permission needs either"),
+            (role("{key: a, prefix: a, access: read}"), ":3: a permission needs either"),
+            (
+                role("{key: a, access: read}, {key: a, access: write}"),
+                ":3: the role has two permissions",
+            ),
+        ] {
+            let error = parse(&text).err().unwrap();
+            let error = format!(":{}: {}", error.line, error.text);
+            assert!(error.contains(expected), "{text}: {error}");
+        }
+    }
+
+    #[test]
     fn a_mistyped_prefix_gets_a_warning_and_can_be_written_on_purpose() {
         let file = |prefix| {
             parse(&format!("users: {{}}\nroles:\n  r:\n  - access: read\n    prefix: {prefix}\n"))

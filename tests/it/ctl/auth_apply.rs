@@ -176,28 +176,11 @@ fn a_faulty_file_is_refused_with_its_line_before_any_change() {
     let server = Server::start(&Kind::Ours);
     let caller = Caller(server.url(), Vec::new());
     caller.out("user add root --no-password");
-    let role = |permissions: &str| format!("users: {{}}\nroles:\n  a: [{permissions}]");
-    for (text, expected) in [
-        (String::new(), ":1: `users` is missing"),
-        ("users:".to_owned(), "expected a map"),
-        ("users: {}\nrole: {}".to_owned(), ":2: unknown key \"role\""),
-        ("users:\n  a: [b]".to_owned(), ":2: unknown role \"b\""),
-        ("users:\n  a: root".to_owned(), ":2: expected a list"),
-        ("users:\n  a: []\n  a: []".to_owned(), ":3: "),
-        ("users:\n  root: []".to_owned(), ":2: the user root cannot be managed"),
-        ("users: {}\nroles: {root: []}".to_owned(), ":2: the role root is built in"),
-        (role("{prefix: a}"), ":3: `access` must be"),
-        (role("{prefix: null, access: read}"), ":3: expected a string"),
-        (role("{key: '', access: read}"), ":3: a permission needs either"),
-        (role("{key: a, prefix: a, access: read}"), ":3: a permission needs either"),
-        (
-            role("{key: a, access: read}, {key: a, access: write}"),
-            ":3: the role has two permissions",
-        ),
-    ] {
-        let ended = caller.apply(&text);
-        assert!(ended.code == Some(128) && ended.stderr.contains(expected), "{text}: {ended:?}");
-    }
+    let ended = caller.apply("roles:\n  a: []\nusers:\n  u: [a, b]");
+    assert!(
+        ended.code == Some(128) && ended.stderr.contains(":4: unknown role \"b\""),
+        "{ended:?}"
+    );
     assert_eq!(caller.out("role list"), "");
 }
 
