@@ -11,7 +11,7 @@ use super::{
 
 /// The prefix of the summary line of a successful seed.
 const SUCCESS: &str = "all is right: ";
-/// Seeds in an ordinary test run; `.ci/run faults` runs more.
+/// Seeds in an ordinary test run; `.ci/run seeds` runs more.
 const SEEDS: u64 = 40;
 /// Seeds that may be tried to expose an injected bug. Only about one in twenty exposes the rarest.
 const SEARCHED_SEEDS: u64 = 200;
