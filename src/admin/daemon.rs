@@ -163,4 +163,12 @@ mod tests {
             assert_eq!(*switches.entry(flag.name).or_insert(is_switch), is_switch, "{}", flag.name);
         }
     }
+
+    #[test]
+    fn a_command_takes_both_names_of_the_output_format_or_neither() {
+        for command in COMMANDS {
+            let takes = |name| command.all_flags().iter().any(|flag| flag.name == name);
+            assert_eq!(takes("output"), takes("write-out"), "{}", command.path);
+        }
+    }
 }

@@ -12,7 +12,7 @@ use crate::report::Report;
 use etcd_base::args::flags;
 use etcd_base::args::suggest::nearest;
 use etcd_command::Command;
-use etcd_command::go_flags::OUTPUT;
+use etcd_command::go_flags::{OUTPUT, WRITE_OUT};
 use etcd_command::guard::DRY_RUN;
 use etcd_config::stack::Layer;
 use etcd_config::{Launch, Loaded, server_flags};
@@ -20,7 +20,7 @@ use etcd_installation::{Advice, Change, Edit, Installation, Syntax};
 use etcd_pki::certs::{Step, read, remove_file};
 use etcd_storage::datadir::may_hold_data;
 
-flags! { FLAGS + [DRY_RUN, OUTPUT];
+flags! { FLAGS + [DRY_RUN, WRITE_OUT, OUTPUT];
     CONFIG_FILE: String = "config-file",
         "The member's configuration file, if the member is not etcd.service.", placeholder("FILE");
 }
