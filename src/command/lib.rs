@@ -6,6 +6,7 @@
 //!
 //! By default a command behaves as with Go's cobra library, like etcd's tools. The commands of `etcd`
 //! that administer a machine have the server's syntax instead, which is in [`go_flags`].
+//! `etcd config show`, `config check`, `preflight` and `reload` parse their own command lines.
 //!
 //! The other modules hold what several programs need, such as the output [`format`](mod@format)s and
 //! the [`guard`] of dangerous commands. The commands themselves are in the crates above.

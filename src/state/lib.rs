@@ -1,5 +1,5 @@
 //! The replicated state machine: keys and their history, leases, alarms, users, limits and
-//! member attributes.
+//! member attributes. [`logins`] checks passwords and tokens, and is not replicated.
 //!
 //! It is deterministic: the same log gives the same revisions, leases and hashes on every member,
 //! so results never depend on clocks, randomness, the network or hash map order. [`Machine`] is the

@@ -1,5 +1,5 @@
-//! Bytes on disk: the data directory, the state database and the WAL. `docs/internals/format.md` has the
-//! layouts.
+//! Bytes on disk: the data directory, the state database, the WAL, their [`encryption`], and the Go
+//! etcd's [`bbolt`] files. `docs/internals/format.md` has the layouts.
 //!
 //! This layer knows nothing of protobuf, Raft or etcd's rules: keys, values, log IDs and votes are
 //! opaque bytes. An error from a write is fatal for the process, because what reached the disk is

@@ -1,5 +1,4 @@
-//! A small gRPC client for the tools and the tests, with failover between endpoints, TLS and
-//! authentication.
+//! A small gRPC client, with failover between endpoints, TLS and authentication.
 //!
 //! One HTTP/2 connection at a time carries all calls of a client. It starts at a random endpoint,
 //! so that clients spread over the cluster, and moves to another when it breaks. Calls are retried
