@@ -3,6 +3,7 @@
 import os
 import re
 import shutil
+import subprocess
 import traceback
 from collections.abc import Callable
 from pathlib import Path
@@ -370,7 +371,7 @@ def play_stories(lab: Lab) -> list[str]:
             power_on(*[lab.new_host(number, *layers[number]) for number in (1, 2, 3)])
             lab.is_whole_again()
             story(lab)
-        except Exception:
+        except (Failure, OSError, LookupError, subprocess.CalledProcessError):
             lab.tell()
             traceback.print_exc()
             failed.append(story.__name__)
