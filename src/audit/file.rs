@@ -141,7 +141,8 @@ impl LogFile {
             let _ = self.file.file().sync_data();
             let reopened = self.file.reopen();
             reopened.map_err(|error| {
-                io::Error::new(error.kind(), format!("{}: {error}", self.path.display()))
+                let path = self.path.display();
+                io::Error::new(error.kind(), format!("cannot reopen {path}: {error}"))
             })?;
             self.is_new = true;
             self.is_torn = false;

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use etcd_base::memory;
+use etcd_base::telemetry::logging::is_reopen_failing;
 use etcd_base::telemetry::metrics::Registry;
 use etcd_base::types::version::{OURS, commit};
 use etcd_config::policy::Item;
@@ -13,6 +14,10 @@ pub(super) fn registry(config: &Config) -> Registry {
     let registry = Registry::new();
     registry.watch_process();
     memory::register_metrics(&registry);
+    let help = "1 if the last reload could not reopen a log file; otherwise 0.";
+    registry.refreshed_gauge_vec("etcd_rs_log_reopen_failing", help, &[], |failing| {
+        failing.with_label_values::<&str>(&[]).set(is_reopen_failing().into());
+    });
     let version = config.member.emulated_version.release();
     registry.fact("etcd_server_version", "Which version is running.", "server_version", version);
     let help = "The version and commit of this implementation. Always 1.";

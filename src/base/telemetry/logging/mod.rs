@@ -28,8 +28,9 @@ pub use severity::Severity;
 
 pub use line::local;
 use output::Output;
-pub use output::journal_message;
+pub use output::{journal_message, log_about_unit};
 use queue::Queue;
+pub use queue::is_reopen_failing;
 pub use rotate::{Rotating, Rotation};
 
 /// The value of `--log-format`.

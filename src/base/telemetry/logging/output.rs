@@ -6,10 +6,10 @@ use std::io::{self, Write};
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 
-use super::LogError;
 use super::journal_stream::{is_journal, with_priority};
 use super::queue::Line;
 use super::rotate::{Rotating, Rotation};
+use super::{LogError, Severity};
 
 /// The socket of the journal's native protocol.
 const JOURNAL: &str = "/run/systemd/journal/socket";
@@ -37,7 +37,7 @@ impl Output {
         };
         let path = Path::new(name);
         Ok(match (name, rotation) {
-            ("default" | "stderr", _) => Self::Stderr { journal: is_journal(io::stderr()) },
+            ("default" | "stderr", _) => Self::stderr(),
             ("stdout", _) => Self::Stdout { journal: is_journal(io::stdout()) },
             ("systemd/journal", _) => {
                 journal(Path::new(JOURNAL)).map_err(failed(JOURNAL.as_ref()))?
@@ -70,14 +70,21 @@ impl Output {
     }
 
     /// Reopens a log file by its path. If that fails, the old file stays in use.
-    pub(super) fn reopen(&mut self) {
-        if let Self::File { path, file } = self
-            && let Ok(new) = append(path)
-        {
-            *file = new;
-        } else if let Self::Rotating(file) = self {
-            let _ = file.reopen();
-        }
+    pub(super) fn reopen(&mut self) -> Result<(), LogError> {
+        let (reopened, path) = match self {
+            Self::File { path, file } => (append(path).map(|new| *file = new), path.as_path()),
+            Self::Rotating(file) => (file.reopen(), file.path()),
+            Self::Stderr { .. } | Self::Stdout { .. } | Self::Journal { .. } => return Ok(()),
+        };
+        reopened.map_err(|source| LogError::Open { path: path.to_owned(), source })
+    }
+
+    pub(super) fn stderr() -> Self {
+        Self::Stderr { journal: is_journal(io::stderr()) }
+    }
+
+    pub(super) fn is_stream(&self) -> bool {
+        !matches!(self, Self::File { .. } | Self::Rotating(_))
     }
 }
 
@@ -110,6 +117,14 @@ fn journal_entry(line: &Line, identifier: &str) -> Vec<u8> {
     journal_message(line.text.trim_end_matches('\n').as_bytes(), &fields)
 }
 
+/// Logs an error that `journalctl -u UNIT` shows among that unit's own lines. Only root may do so.
+pub fn log_about_unit(unit: &str, error: &str) -> io::Result<()> {
+    let priority = Severity::Error.priority();
+    let fields =
+        format!("PRIORITY={priority}\nSYSLOG_IDENTIFIER=etcd\nOBJECT_SYSTEMD_UNIT={unit}\n");
+    UnixDatagram::unbound()?.send_to(&journal_message(error.as_bytes(), &fields), JOURNAL).map(drop)
+}
+
 /// Encodes an entry in the journal's native protocol. The message is length-prefixed, as it may
 /// contain newlines; `fields` are lines of `NAME=value`.
 pub fn journal_message(message: &[u8], fields: &str) -> Vec<u8> {
@@ -125,7 +140,6 @@ pub fn journal_message(message: &[u8], fields: &str) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::telemetry::logging::Severity;
 
     #[test]
     fn a_stream_to_the_journal_has_priorities() {

@@ -3,9 +3,11 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
+use serde_json::Value;
 
 use super::Format;
 use super::line::{Content, caller, render};
@@ -19,6 +21,8 @@ const CAPACITY: usize = 4096;
 const MAX_BYTES: usize = 16 << 20;
 /// The timeout of a flush, so that a stuck output cannot keep the process from exiting.
 const FLUSH_LIMIT: Duration = Duration::from_secs(1);
+
+static IS_REOPEN_FAILING: AtomicBool = AtomicBool::new(false);
 
 /// A rendered log line, with the metadata that the journal needs.
 pub(super) struct Line {
@@ -111,16 +115,19 @@ impl Queue {
     }
 
     fn run(&self, mut outputs: Vec<Output>, format: Format) {
+        let configured = outputs.len();
         loop {
             let (lines, dropped, reopen) = self.take();
             if reopen {
-                outputs.iter_mut().for_each(Output::reopen);
+                outputs.truncate(configured);
+                reopen_all(&mut outputs, format);
             }
             for line in &lines {
                 outputs.iter_mut().for_each(|output| output.write(line));
             }
             if dropped > 0 {
-                let line = drop_notice(dropped, format);
+                let message = "log lines were dropped because the outputs are too slow";
+                let line = notice(Severity::Warn, message, "dropped", &dropped.into(), format);
                 outputs.iter_mut().for_each(|output| output.write(&line));
             }
             let mut state = self.state.lock();
@@ -130,14 +137,34 @@ impl Queue {
     }
 }
 
-fn drop_notice(dropped: u64, format: Format) -> Line {
+/// Whether the last attempt to reopen the log files has failed.
+pub fn is_reopen_failing() -> bool {
+    IS_REOPEN_FAILING.load(Ordering::Relaxed)
+}
+
+/// The old file may be deleted, so standard error stands in for it unless a stream has the log.
+fn reopen_all(outputs: &mut Vec<Output>, format: Format) {
+    let errors: Vec<_> = outputs.iter_mut().filter_map(|output| output.reopen().err()).collect();
+    IS_REOPEN_FAILING.store(!errors.is_empty(), Ordering::Relaxed);
+    if !errors.is_empty() && !outputs.iter().any(Output::is_stream) {
+        outputs.push(Output::stderr());
+    }
+    for error in errors {
+        let message = "cannot reopen a log file; let etcd's user write the new file (in \
+            logrotate, use `create` without an owner), and reload etcd again";
+        let line = notice(Severity::Error, message, "error", &error.to_string().into(), format);
+        outputs.iter_mut().for_each(|output| output.write(&line));
+    }
+}
+
+/// A line of the writer thread itself, which no log level hides.
+fn notice(severity: Severity, message: &str, field: &str, value: &Value, format: Format) -> Line {
     let content = Content {
-        message: String::from("log lines were dropped because the outputs are too slow"),
-        fields: format!(",\"dropped\":{dropped}"),
+        message: message.to_owned(),
+        fields: format!(",\"{field}\":{value}"),
         ..Content::default()
     };
     let caller = caller(Some(file!()), Some(line!()));
-    let severity = Severity::Warn;
     let text = render(format, severity, unix_time(), &caller, &content);
     Line { severity, package: String::from("logging"), text }
 }
@@ -162,7 +189,7 @@ mod tests {
         assert_eq!((dropped, reopen), (2, false));
         queue.push(line("e"));
         assert_eq!(queue.take().1, 0);
-        let notice = drop_notice(2, Format::Json).text;
+        let notice = notice(Severity::Warn, "dropped", "dropped", &2.into(), Format::Json).text;
         assert!(notice.ends_with("too slow\",\"dropped\":2}\n"), "{notice}");
     }
 

@@ -129,6 +129,23 @@ fn a_file_moved_away_is_opened_again() {
 }
 
 #[test]
+fn a_file_that_cannot_be_reopened_is_reported_and_stays_in_use() {
+    let dir = tempfile::tempdir().unwrap();
+    let (path, aside) = (dir.path().join("etcd.log"), dir.path().join("etcd.log.1"));
+    let outputs = vec![path.to_string_lossy().into_owned()];
+    let (subscriber, log) = build(&Options { outputs, ..Options::default() }).unwrap();
+    fs::rename(&path, &aside).unwrap();
+    fs::create_dir(&path).unwrap();
+    log.reopen();
+    tracing::subscriber::with_default(subscriber, || info!("after"));
+    log.flush();
+    let text = fs::read_to_string(aside).unwrap();
+    let (error, next) = text.split_once('\n').unwrap();
+    assert!(error.contains("cannot reopen") && error.contains("etcd.log"), "{error}");
+    assert!(next.contains("after"), "{next}");
+}
+
+#[test]
 fn what_cannot_be_opened_is_named() {
     let error_of = |options: Options| outputs(&options).err().unwrap().to_string();
     let outputs = vec![String::from("/nonexistent/etcd.log")];
