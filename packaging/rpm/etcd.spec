@@ -38,6 +38,7 @@ find usr/share/doc -type f -printf '%%%%doc /%%p\n' >>%{_topdir}/completions
 /usr/bin/etcdctl
 /usr/bin/etcdutl
 %{_unitdir}/etcd.service
+%{_unitdir}/etcd-setup@.service
 %{_unitdir}/etcd-pki.service
 %{_unitdir}/etcd-issuer.service
 %{_unitdir}/etcd-renew.service
@@ -200,6 +201,10 @@ fi
 if [ $1 -eq 1 ]; then
   [ -n "$own_unit" ] || systemctl preset etcd.service >/dev/null 2>&1 || :
   /usr/lib/etcd/prepare-timers new
+fi
+# Up to 0.20.1, the generator gave CentOS's kept unit its name in the journal.
+if [ -f /run/systemd/generator/etcd.service.d/00-0-journal.conf ]; then
+  install -D -m 644 /run/systemd/generator/etcd.service.d/00-0-journal.conf /etc/systemd/system/etcd.service.d/00-0-journal.conf
 fi
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload >/dev/null 2>&1 || :

@@ -76,13 +76,14 @@ static COMMANDS: &[&Command] = &[
         ..script(&ETCD, Shell::Zsh)
     },
     &command("config", "Shows, checks, sets and unsets settings"),
-    &command("config check", "Lists the errors of a configuration file"),
+    &command("config check", "Lists the errors of the service or of a configuration file"),
     &Command {
         takes_server_flags: true,
         ..command("config show", "Shows every setting, its value and its origin")
     },
     &super::config::change::SET,
     &super::config::change::UNSET,
+    &super::config::setup::COMMAND,
     &command("discovery", "Runs the discovery service"),
     &Command {
         takes_server_flags: true,

@@ -88,4 +88,4 @@ pub use policy::Policy;
 #[doc(hidden)]
 pub use settings::cipher_suites::supported as supported_suite;
 #[doc(hidden)]
-pub use systemd_unit::{Service, UnitSettings};
+pub use systemd_unit::{Directives, Service, UnitSettings, last_start};

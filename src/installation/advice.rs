@@ -273,18 +273,6 @@ impl Advice {
     }
 }
 
-impl Installation {
-    /// How to let the package's unit write to another directory, which takes an editor.
-    pub fn how_to_allow_writes(&self) -> Option<String> {
-        Some(format!(
-            "change the directory's owner to {}, run `systemctl edit {}`, and add [Service] \
-             ReadWriteDirectories=DIRECTORY",
-            self.user.as_ref()?,
-            self.unit_name()?
-        ))
-    }
-}
-
 /// Makes a master key. `owner` is the member's user, if another one runs the command.
 pub fn keygen_command(file: &Path, owner: Option<Account>) -> String {
     let file = file.to_string_lossy();

@@ -41,9 +41,7 @@ pub enum Certificates {
 impl Installation {
     /// `None` if `etcd.service` is not installed. `unit_path` is systemd's `SYSTEMD_UNIT_PATH`.
     pub fn of_service(unit_path: Option<&str>) -> Result<Option<Self>, String> {
-        let Some(service) = Service::find(unit_path) else { return Ok(None) };
-        let (launch, unit) = service.read()?;
-        Ok(Some(Self::of_unit(launch, unit)))
+        Service::find(unit_path).as_ref().map(Self::of_found).transpose()
     }
 
     /// The units of any name that start a server directly, and whose settings can be read.
@@ -64,10 +62,19 @@ impl Installation {
         Self { user: Some(unit.user.clone()), starter: Starter::Unit(Box::new(unit)), launch }
     }
 
+    /// The unit `name` beside this one, unless it is missing or masked.
+    pub fn sibling(&self, name: &str) -> Option<Result<Self, String>> {
+        Some(Self::of_found(&self.unit()?.service.sibling(name)?))
+    }
+
+    pub fn of_found(service: &Service) -> Result<Self, String> {
+        service.read().map(|(launch, unit)| Self::of_unit(launch, unit))
+    }
+
     /// The installation as its unit describes it now.
     pub fn read_again(&self) -> Result<Self, String> {
         let Some(unit) = self.unit() else { return Ok(self.clone()) };
-        unit.service.read().map(|(launch, unit)| Self::of_unit(launch, unit))
+        Self::of_found(&unit.service)
     }
 
     pub fn by_hand(launch: Launch) -> Self {

@@ -2,24 +2,22 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::denial::Sandbox;
+use crate::directories::{DATA, LOGS};
 use crate::{Installation, Lasting};
+use etcd_base::types::pki_files::DEFAULT_DIR as PKI;
 use etcd_config::{Config, ProxyMode};
-
-const DATA: &str = "/var/lib/etcd";
-const PKI: &str = "/etc/etcd/pki";
 
 impl Installation {
     /// Why the member would refuse to start, for each of its files in the unit's private `/tmp`.
     pub fn private_tmp_errors(&self) -> Vec<String> {
-        let Some(service) = self.unit().map(|unit| &unit.service) else { return Vec::new() };
         let config = self.launch.load_unchecked();
-        let is_member = config.proxying.mode == ProxyMode::Off;
-        let Some(bound) = service.bound_beside_private_tmp().filter(|_| is_member) else {
+        let Some(unit) = self.unit().filter(|_| config.proxying.mode == ProxyMode::Off) else {
             return Vec::new();
         };
-        let unit = service.unit.file_name().unwrap_or_default().to_string_lossy();
+        let (name, sandbox) = (unit.service.name(), Sandbox(&unit.directives));
         let files = lasting_files(&config, &self.launch.directory);
-        files.iter().filter_map(|file| file.foresee(&unit, &bound).err()).collect()
+        files.iter().filter_map(|file| file.foresee(&name, &sandbox)).collect()
     }
 }
 
@@ -39,7 +37,7 @@ pub fn lasting_files(config: &Config, directory: &Path) -> Vec<Lasting> {
         dir("the WAL directory", "wal-dir", DATA, member.wal_dir.as_deref()),
         dir("the certificate directory", "pki-dir", DATA, config.pki_dir.as_deref()),
         file("the member file", "member-file", PKI, member.member_file.as_deref()),
-        file("the audit log", "audit-log-output", "/var/log/etcd", config.audit.file()),
+        file("the audit log", "audit-log-output", LOGS, config.audit.file()),
     ];
     let links = links_in(&directory.join(&member.data_dir)).map(|path| Lasting {
         what: "the symbolic link",

@@ -2,11 +2,13 @@
 
 use std::fmt::Write as _;
 use std::fs;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
+
+use crate::denial::Sandbox;
+use crate::process::service_in;
+use crate::route::resolve;
 
 const DIRECTORIES: [&str; 2] = ["/tmp", "/var/tmp"];
-/// The kernel's limit on the links in one path.
-const MAX_LINKS: usize = 40;
 
 /// A file or directory that must outlive a stop of the service.
 #[derive(Clone, Debug)]
@@ -34,13 +36,10 @@ impl Lasting {
         unit.map_or(Ok(()), |unit| Err(self.refusal(&target, &unit)))
     }
 
-    /// What [`Self::check`] will say in `unit`, which has `PrivateTmp=` and these `BindPaths=`.
-    pub(crate) fn foresee(&self, unit: &str, bound: &[PathBuf]) -> Result<(), String> {
+    /// What [`Self::check`] will say in `unit`.
+    pub(crate) fn foresee(&self, unit: &str, sandbox: &Sandbox<'_>) -> Option<String> {
         let target = resolve(&self.path);
-        let is_below = |dir: &Path| target.starts_with(resolve(dir));
-        let is_private = DIRECTORIES.iter().any(|dir| is_below(dir.as_ref()))
-            && !bound.iter().any(|dir| is_below(dir));
-        if is_private { Err(self.refusal(&target, unit)) } else { Ok(()) }
+        sandbox.is_in_private_tmp(&target).then(|| self.refusal(&target, unit))
     }
 
     fn refusal(&self, target: &Path, unit: &str) -> String {
@@ -70,31 +69,6 @@ impl Lasting {
             dir.display()
         );
         text
-    }
-}
-
-/// Where `path` leads, even if it or the target of a link does not exist yet.
-fn resolve(path: &Path) -> PathBuf {
-    let mut rest = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    let mut resolved = PathBuf::new();
-    let mut links = 0;
-    loop {
-        let mut components = rest.components();
-        let Some(component) = components.next() else { return resolved };
-        let mut next = components.as_path().to_owned();
-        match component {
-            Component::CurDir => {}
-            Component::ParentDir => {
-                resolved.pop();
-            }
-            name => resolved.push(name),
-        }
-        if let Some(target) = fs::read_link(&resolved).ok().filter(|_| links < MAX_LINKS) {
-            links += 1;
-            resolved.pop();
-            next = target.join(next);
-        }
-        rest = next;
     }
 }
 
@@ -150,14 +124,11 @@ fn private_to(path: &Path, mountinfo: &str, cgroups: &str) -> Option<String> {
     // `PrivateTmp=disconnected` mounts the directories `tmp` and `var-tmp` of a new tmpfs.
     let is_disconnected = holder.is_tmpfs
         && mounts.iter().any(|mount| mount.device == holder.device && mount.root == "/var-tmp");
-    let own_unit = || cgroups.rsplit(['/', '\n']).find(|name| name.ends_with(".service"));
-    holder.owner().or_else(|| own_unit().filter(|_| is_disconnected)).map(str::to_owned)
+    holder.owner().or_else(|| service_in(cgroups).filter(|_| is_disconnected)).map(str::to_owned)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::symlink;
-
     use super::*;
 
     const HOST: &str = "20 1 8:1 / / rw - ext4 /dev/sda1 rw\n\
@@ -195,17 +166,6 @@ mod tests {
     }
 
     #[test]
-    fn links_are_followed_to_what_does_not_exist() {
-        let dir = tempfile::tempdir().unwrap();
-        let dir = dir.path().canonicalize().unwrap();
-        symlink("/missing/data", dir.join("absolute")).unwrap();
-        symlink("./new/../absolute/", dir.join("relative")).unwrap();
-        symlink("loop", dir.join("loop")).unwrap();
-        assert_eq!(resolve(&dir.join("relative/../wal")), Path::new("/missing/wal"));
-        assert_eq!(resolve(&dir.join("loop/a")), dir.join("loop/a"));
-    }
-
-    #[test]
     fn the_cure_never_gives_away_all_of_tmp() {
         let refusal = |path: &str| {
             let setting = "the setting".to_owned();
@@ -216,7 +176,7 @@ mod tests {
                 setting,
                 safe_dir: "/a",
             };
-            log.foresee("etcd.service", &[]).unwrap_err()
+            log.refusal(path.as_ref(), "etcd.service")
         };
         assert!(refusal("/tmp/my logs/audit.log").contains("BindPaths=\"/tmp/my logs\" "));
         assert!(refusal("/tmp/audit.log").ends_with("Change the setting to a path below /a"));

@@ -43,8 +43,7 @@ impl Installation {
     /// The daemon's description of itself. Its user need not be able to read the environment files.
     pub fn of_this_process(mut launch: Launch) -> Self {
         launch.directory = std::env::current_dir().unwrap_or_default();
-        let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-        let is_in_unit = groups.lines().any(|line| line.ends_with("/etcd.service"));
+        let is_in_unit = own_unit().is_some_and(|unit| unit == "etcd.service");
         let service = Service::find(launch.variable("SYSTEMD_UNIT_PATH")).filter(|_| is_in_unit);
         let process = std::process::id();
         match service.and_then(|service| service.settings_for(&launch).ok()) {
@@ -55,6 +54,15 @@ impl Installation {
             }
         }
     }
+}
+
+/// The service in whose control group this process runs.
+pub fn own_unit() -> Option<String> {
+    service_in(&fs::read_to_string("/proc/self/cgroup").ok()?).map(str::to_owned)
+}
+
+pub(crate) fn service_in(cgroups: &str) -> Option<&str> {
+    cgroups.rsplit(['/', '\n']).find(|name| name.ends_with(".service"))
 }
 
 /// The processes named `etcd` that run no subcommand.

@@ -7,8 +7,9 @@ use etcd_base::files::Account;
 use etcd_base::telemetry::logging::LogError;
 use etcd_cluster::maintenance::HashMismatch;
 use etcd_cluster::startup::{DiscoveryError, PlanError, RejoinError};
+use etcd_config::last_start::read_denial;
 use etcd_consensus::{ConsensusError, ProposeError};
-use etcd_installation::chown_command;
+use etcd_installation::{chown_command, own_unit};
 use etcd_net::transport::{BindError, TlsError};
 use etcd_pki::certs::CertError;
 use etcd_proxy::ProxyError;
@@ -64,6 +65,14 @@ pub enum ServerError {
         directory: PathBuf,
         /// The directory's permission bits.
         mode: u32,
+    },
+    /// The start has failed in a systemd unit that is denied a path or a port.
+    #[error("{source}. {denial}")]
+    Denied {
+        /// Why the start has failed.
+        source: Box<ServerError>,
+        /// The causes and the cure.
+        denial: String,
     },
     /// The start has failed, and the server's user cannot use some of the files that it writes.
     #[error(
@@ -137,8 +146,11 @@ pub enum ServerError {
 }
 
 impl ServerError {
-    /// Adds the remedy, if the server's user is locked out of its files.
-    pub(super) fn with_chown(self, config: &etcd_config::Config) -> Self {
+    /// Adds the cause and the cure, if the unit or an owner keeps the server from its files.
+    pub(super) fn with_denial(self, config: &etcd_config::Config) -> Self {
+        if let Some(denial) = own_unit().and_then(|unit| read_denial(&unit)) {
+            return Self::Denied { source: Box::new(self), denial };
+        }
         match chown_command(config, Account::current(), ".".as_ref()) {
             Some(chown) => Self::ForeignFiles { source: Box::new(self), chown },
             None => self,

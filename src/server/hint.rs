@@ -111,11 +111,6 @@ impl<'a> Hints<'a> {
 
     fn for_system_error(&self, error: &ServerError) -> Option<String> {
         match system_error(error)? {
-            ErrorKind::ReadOnlyFilesystem if self.installation.is_packaged() => Some(format!(
-                "the systemd unit lets etcd write only to its own directories; to allow another \
-                 directory, {}",
-                self.installation.how_to_allow_writes()?
-            )),
             ErrorKind::AddrNotAvailable if self.installation.is_packaged() => {
                 self.say("if this machine's address has changed", &Advice::Rejoin)
             }
@@ -150,13 +145,10 @@ fn system_error(error: &ServerError) -> Option<ErrorKind> {
 
 #[cfg(test)]
 mod tests {
-    use std::path::PathBuf;
-
     use rustix::io::Errno;
 
     use super::*;
     use etcd_net::transport::BindError;
-    use etcd_snapshot::SnapshotError;
     use etcd_storage::StorageError;
 
     #[test]
@@ -170,15 +162,8 @@ mod tests {
         let installation = Installation { starter, launch, user: Some("etcd".to_owned()) };
         let hints = Hints { config: &config, installation };
 
-        let dir = PathBuf::from("read-only file system");
-        let failed = |errno: Errno| StorageError::io("create", &dir)(errno.into());
-        assert_eq!(hints.after_failed_start(&failed(Errno::ACCESS).into()), None);
-
-        let source = SnapshotError::from(failed(Errno::ROFS)).into();
-        for error in [failed(Errno::ROFS), StorageError::Conversion { dir: dir.clone(), source }] {
-            let hint = hints.after_failed_start(&error.into()).unwrap();
-            assert!(hint.contains("ReadWriteDirectories"), "{hint}");
-        }
+        let failed = StorageError::io("create", "cannot assign requested address".as_ref());
+        assert_eq!(hints.after_failed_start(&failed(Errno::ACCESS.into()).into()), None);
 
         let source = Errno::ADDRNOTAVAIL.into();
         let error = BindError::Bind { network: "tcp", address: String::new(), source };

@@ -75,7 +75,7 @@ pub fn run(loaded: Loaded, reread: &Reread<'_>) -> Result<Ending, ServerError> {
     let inherited = Inherited::from_env()?;
     let hardened = hardening::harden(&loaded.config);
     let log = logging::init(&log_options(&loaded))
-        .map_err(|error| ServerError::from(error).with_chown(&loaded.config))?;
+        .map_err(|error| ServerError::from(error).with_denial(&loaded.config))?;
     panic::install(log.clone(), OnPanic::Abort);
     start_log::configuration(&loaded);
     hardening::log(hardened);
@@ -159,7 +159,7 @@ async fn serve(
                 let first = Some(members);
                 return proxy_mode::run(config, first, spare, &mut signals, &log, &notifier).await;
             }
-            let error = error.with_chown(config);
+            let error = error.with_denial(config);
             let hint = Hints::of_this_process(config).after_failed_start(&error);
             tracing::error!(severity = "fatal", %error, hint, "failed to start etcd");
             stop::before_serving(&supervisor, config).await;

@@ -6,6 +6,7 @@ check_contents() {
   list=$(rpm -qp --qf '[%{FILEMODES:perms} %{FILEUSERNAME} %{FILENAMES}\n]' "$rpm" 2>/dev/null)
   for row in "-rwxr-xr-x root /usr/bin/etcd" "-rwxr-xr-x root /usr/bin/etcdctl" "-rwxr-xr-x root /usr/bin/etcdutl" \
     "-rw-r--r-- root /usr/lib/systemd/system/etcd.service" \
+    "-rw-r--r-- root /usr/lib/systemd/system/etcd-setup@.service" \
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-pki.service" \
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-issuer.service" \
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-renew.service" \

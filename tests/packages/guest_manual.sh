@@ -19,7 +19,8 @@ back_to_installed() {
   systemctl stop etcd-backup.service
   # Starts in quick succession are this test's, not a reader's.
   systemctl reset-failed
-  rm -rf /etc/etcd /etc/systemd/system/etcd.service.d /srv/etcd-data
+  if [ -L /var/lib/etcd ]; then rm /var/lib/etcd && mv /srv/etcd-data /var/lib/etcd; fi
+  rm -rf /etc/etcd /etc/systemd/system/etcd.service.d
   systemctl daemon-reload
   cp -a /guest/etc-etcd /etc/etcd
   find /var/lib/etcd /var/lib/etcd-archive -mindepth 1 -delete

@@ -86,6 +86,7 @@ fn apply(changes: &[Change<'_>], args: &Args, context: &Context) -> Result<Repor
         if paths.is_empty() {
             report.say("The command would not change any file.");
         }
+        warn_of_denial(&changed(&installation, changes), &mut report);
         report.set("would_edit", paths.into());
         report.set("needs_restart", needs_restart(&installation).into());
         report.set("changed", false.into());
@@ -94,12 +95,20 @@ fn apply(changes: &[Change<'_>], args: &Args, context: &Context) -> Result<Repor
     report.steps(&make(&installation, changes)?);
     let after = installation.read_again().map_err(CommandError::Failed)?;
     report.set("needs_restart", needs_restart(&after).into());
+    warn_of_denial(&after, &mut report);
     if edits.is_empty() {
         report.say("None of the member's configuration files contains that setting.");
     }
     report
         .next(&[format!("to apply the settings, {}", Advice::Restart.instruction(&installation))]);
     Ok(report)
+}
+
+/// It is no error, because scripts change the setting first and the unit afterwards.
+fn warn_of_denial(on: &Installation, report: &mut Report) {
+    if let Some(denial) = on.denial() {
+        report.warn(denial.to_string());
+    }
 }
 
 /// Whether a file with settings has changed since the member was started. `None` unless the member

@@ -1,12 +1,14 @@
-//! `etcd config show` prints the effective settings, and `etcd config check FILE` validates a file.
+//! `etcd config show` prints the effective settings, and `etcd config check` validates them.
 //! Neither starts a server or writes anything.
 
 pub(crate) mod change;
+pub(crate) mod setup;
 
 use std::ffi::{OsStr, OsString};
 use std::fmt::Write as _;
 
 use crate::key_advice::advise_for;
+use crate::preflight::settings::loose_directories;
 use etcd_base::memory;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::phrase::Phrase;
@@ -15,6 +17,7 @@ use etcd_config::{
 };
 use etcd_installation::{Installation, Starter};
 use etcd_net::transport::Material;
+use etcd_pki::certs::Layout;
 use etcd_storage::datadir;
 
 const USAGE: &str = "\
@@ -24,8 +27,9 @@ Usage:
     Show the settings a server with these flags would start with, and where each comes from.
     Without flags and ETCD_* variables, show the settings of etcd.service if it is installed.
 
-  etcd config check FILE
+  etcd config check [FILE]
     List every error of a configuration file, and every variable that weakens its TLS or selects an empty data directory.
+    Without FILE, or with an environment file of etcd.service, list what would keep that service from starting.
 
   etcd config set NAME=VALUE... [--config-file FILE]
   etcd config unset NAME... [--config-file FILE]
@@ -41,6 +45,11 @@ pub fn run(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -
         (Some("check"), words) if words.iter().any(|word| is_help_flag(word)) => {
             end(0, USAGE.into(), String::new())
         }
+        (Some("check"), []) => match service(&Launch::new(&[], env)) {
+            Ok(Some(service)) => check_service(&service),
+            Ok(None) => end(2, String::new(), USAGE.into()),
+            Err(reason) => end(1, String::new(), format!("{reason}\n")),
+        },
         (Some("check"), [file]) => check(&file.to_string_lossy(), &Launch::new(&[], env)),
         (Some("help" | "-h" | "-help" | "--help"), []) => end(0, USAGE.into(), String::new()),
         _ => end(2, String::new(), USAGE.into()),
@@ -111,8 +120,11 @@ fn table(loaded: &Loaded) -> Exit {
 }
 
 fn check(path: &str, current: &Launch) -> Exit {
-    let Checked { mut errors, mut warnings, config } = config::check_file(path, datadir::contents);
     let service = service(current);
+    if let Some(service) = service.iter().flatten().find(|it| has_environment_file(it, path)) {
+        return check_service(service);
+    }
+    let Checked { mut errors, mut warnings, config } = config::check_file(path, datadir::contents);
     service.iter().flatten().filter(|it| it.launch.reads(path)).for_each(advise_for);
     if let Some(config) = config {
         certificates(&config, &mut errors, &mut warnings);
@@ -123,24 +135,62 @@ fn check(path: &str, current: &Launch) -> Exit {
     match service {
         Ok(Some(service)) if service.launch.reads(path) => {
             errors.extend(service.launch.risky_overrides(path, datadir::contents));
-            errors.extend(service.private_tmp_errors());
+            errors.extend(denials(&service));
             warnings.extend(service.launch.warnings);
         }
         Err(reason) => warnings
             .push(format!("the environment variables of etcd.service are not checked: {reason}")),
         _ => {}
     }
+    verdict(path, "a server would start with this file", &errors, &warnings)
+}
+
+fn has_environment_file(service: &Installation, path: &str) -> bool {
+    let mut files = service.unit().into_iter().flat_map(|unit| &unit.environment_files);
+    files.any(|file| datadir::is_same(file, path.as_ref())) && !service.launch.reads(path)
+}
+
+fn check_service(service: &Installation) -> Exit {
+    advise_for(service);
+    let mut warnings = Vec::new();
+    let mut errors = denials(service);
+    errors.extend(service.launch.unknown_settings());
+    warnings.extend(service.unit().and_then(|unit| unit.wrapper.clone()));
+    match service.load() {
+        Ok(Loaded { config, warnings: of_settings, .. }) => {
+            warnings.extend(of_settings.into_iter().filter(|it| !errors.contains(it)));
+            // The first start creates them.
+            let is_due = service.pki_dir().is_some_and(|dir| !Layout::of(&dir).root().exists());
+            if !is_due {
+                certificates(&config, &mut errors, &mut warnings);
+            }
+            errors.extend(loose_directories(&config));
+            errors.extend(key_file_error(config.encryption));
+        }
+        Err(exit) => errors.extend(exit.reasons().iter().map(ToString::to_string)),
+    }
+    let checked = if service.can_find_denial() {
+        "the service may use its files and ports"
+    } else {
+        "the sandbox and the owners were not checked (see the manual's reference/sandbox.md)"
+    };
+    verdict("etcd.service", checked, &errors, &warnings)
+}
+
+fn denials(service: &Installation) -> Vec<String> {
+    let denial = service.denial().map(|denial| denial.to_string());
+    service.private_tmp_errors().into_iter().chain(denial).collect()
+}
+
+/// `checked` is a clause about what else holds if there are no errors.
+fn verdict(path: &str, checked: &str, errors: &[String], warnings: &[String]) -> Exit {
     let stderr: String = errors
         .iter()
         .map(|line| format!("fault: {line}\n"))
         .chain(warnings.iter().map(|line| format!("warning: {line}\n")))
         .collect();
     match errors.len() {
-        0 => end(
-            0,
-            format!("{path}: the settings are valid; a server would start with this file\n"),
-            stderr,
-        ),
+        0 => end(0, format!("{path}: the settings are valid; {checked}\n"), stderr),
         1 => end(1, format!("{path}: 1 fault\n"), stderr),
         many => end(1, format!("{path}: {many} faults\n"), stderr),
     }
@@ -262,7 +312,7 @@ mod tests {
 
     #[test]
     fn unknown_arguments_print_the_usage() {
-        for args in [[].as_slice(), &["bogus"], &["check"], &["check", "a", "b"]] {
+        for args in [[].as_slice(), &["bogus"], &["check", "a", "b"]] {
             let exit = run(args);
             assert_eq!((exit.code, exit.stderr.as_str()), (2, USAGE), "{args:?}");
         }

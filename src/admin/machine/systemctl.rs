@@ -37,6 +37,19 @@ fn run(program: &str, words: &[&str]) -> Result<String, CommandError> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
+/// What systemd has loaded for a unit. An empty value is `None`.
+pub(crate) fn properties<const N: usize>(
+    unit: &str,
+    names: [&str; N],
+) -> Result<[Option<String>; N], CommandError> {
+    let shown =
+        run("systemctl", &["show", &format!("--property={}", names.join(",")), "--", unit])?;
+    Ok(names.map(|name| {
+        let value = shown.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
+        value.filter(|value| !value.is_empty()).map(str::to_owned)
+    }))
+}
+
 /// Whether the member has finished starting. It may still lack a quorum.
 pub(crate) fn is_active() -> bool {
     is_booted() && run("systemctl", &["is-active", "etcd.service"]).is_ok()
@@ -118,25 +131,21 @@ pub(crate) fn wait_until_voter(timeout: Duration) -> Result<Result<String, Strin
     let deadline = Instant::now() + timeout;
     let mut has_run = false;
     loop {
-        let shown = run(
-            "systemctl",
-            &["show", "--property=ActiveState,SubState,StatusText,NotifyAccess", "etcd.service"],
-        )?;
-        let value =
-            |name: &str| shown.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
-        let state = value("ActiveState=");
-        let status = value("StatusText=");
+        let names = ["ActiveState", "SubState", "StatusText", "NotifyAccess", "Result"];
+        let [state, detail, status, notify_access, result] =
+            properties("etcd.service", names)?.map(Option::unwrap_or_default);
         if state == "active"
-            && Phrase::Serving.is_in(status)
-            && !Phrase::ServingAsLearner.is_in(status)
+            && Phrase::Serving.is_in(&status)
+            && !Phrase::ServingAsLearner.is_in(&status)
         {
-            return Ok(Ok(status.to_owned()));
+            return Ok(Ok(status));
         }
-        if state == "active" && value("NotifyAccess=") == "none" && is_serving() {
+        if state == "active" && notify_access == "none" && is_serving() {
             return Ok(Ok(Phrase::Serving.to_string()));
         }
+        // After a timeout, systemd starts a member again that waits for the others.
         if state == "failed"
-            || value("SubState=") == "auto-restart"
+            || (detail == "auto-restart" && result != "timeout")
             || (has_run && state == "inactive")
         {
             let logged = run(
@@ -150,7 +159,7 @@ pub(crate) fn wait_until_voter(timeout: Duration) -> Result<Result<String, Strin
             )));
         }
         if Instant::now() >= deadline {
-            return Ok(Err(status.to_owned()));
+            return Ok(Err(status));
         }
         has_run |= state != "inactive";
         block_on(async { tokio::time::sleep(POLL_INTERVAL).await })?;

@@ -6,7 +6,7 @@ mod peers;
 mod report;
 mod running;
 mod scratch;
-mod settings;
+pub(crate) mod settings;
 mod source;
 
 use std::ffi::OsString;

@@ -69,7 +69,7 @@ fn overrides(file: &str, loaded: &Loaded, report: &mut Report) {
     }
 }
 
-fn loose_directories(config: &Config) -> Vec<String> {
+pub(crate) fn loose_directories(config: &Config) -> Vec<String> {
     if config.hardening.loose_directories != LooseDirectories::Refuse {
         return Vec::new();
     }

@@ -1,19 +1,25 @@
 //! How systemd starts `etcd.service`, read from the unit, its drop-ins and its environment files (systemd.exec(5)).
 //! `systemctl show` would need a running systemd, and does not say which line set a variable.
 
+mod directives;
+pub mod last_start;
+
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use super::environment_file::{self, is_comment, with_unix_line_ends};
+use super::environment_file;
 use super::load::Launch;
+pub use directives::Directives;
+use directives::{Directive, words};
 use etcd_base::types::go_formats::io_error;
 use etcd_base::types::phrase::Phrase;
 
 const UNIT: &str = "etcd.service";
 /// Where systemd looks for units; the first directory has precedence.
-const UNIT_PATH: &str = "/etc/systemd/system:/run/systemd/system:/usr/local/lib/systemd/system:\
-                         /usr/lib/systemd/system:/lib/systemd/system";
+const UNIT_PATH: &str = "/etc/systemd/system:/run/systemd/system:/run/systemd/generator:\
+                         /usr/local/lib/systemd/system:/usr/lib/systemd/system:/lib/systemd/system";
 
 /// An installed unit: `etcd.service`, unless another is named.
 #[derive(Clone, Debug)]
@@ -21,6 +27,8 @@ pub struct Service {
     /// The path of the unit file.
     pub unit: PathBuf,
     directories: Vec<PathBuf>,
+    /// Whether it was found where this machine's systemd looks.
+    pub is_systems: bool,
 }
 
 /// What a unit says besides the server's arguments and environment.
@@ -36,13 +44,8 @@ pub struct UnitSettings {
     pub command_file: Option<PathBuf>,
     /// A warning if `ExecStart` runs another program, whose flags for etcd are not known.
     pub wrapper: Option<String>,
-}
-
-/// An assignment in the section `[Service]`, and its `PATH:LINE`.
-struct Directive {
-    key: String,
-    value: String,
-    source: String,
+    /// All assignments, including those of the sandbox.
+    pub directives: Directives,
 }
 
 impl Service {
@@ -57,7 +60,7 @@ impl Service {
         let directories = directories(unit_path);
         let unit =
             directories.iter().map(|directory| directory.join(name)).find(|unit| unit.exists())?;
-        unit.is_file().then_some(Self { unit, directories })
+        unit.is_file().then_some(Self { unit, directories, is_systems: unit_path.is_none() })
     }
 
     /// Every service that is not masked. `etcd.service` comes before its aliases.
@@ -90,7 +93,7 @@ impl Service {
     pub fn sibling(&self, name: &str) -> Option<Self> {
         let mut units = self.directories.iter().map(|directory| directory.join(name));
         let unit = units.find(|unit| unit.exists()).filter(|unit| unit.is_file())?;
-        Some(Self { unit, directories: self.directories.clone() })
+        Some(Self { unit, ..self.clone() })
     }
 
     /// The path for an administrator's drop-in.
@@ -106,22 +109,55 @@ impl Service {
 
     /// The unit's settings for a server that has its variables already. Reads no environment file.
     pub fn settings_for(&self, launch: &Launch) -> Result<UnitSettings, String> {
-        Ok(self.settings(&self.directives()?, &mut launch.clone()))
+        self.complete(&mut launch.clone())
+    }
+
+    /// Like [`Self::settings_for`], and gives `launch` the arguments of `ExecStart`.
+    pub fn complete(&self, launch: &mut Launch) -> Result<UnitSettings, String> {
+        let directives = self.directives().or_else(|error| self.last_start(&error).map(|it| it.0));
+        Ok(self.settings(&directives?, launch))
     }
 
     /// Reads the unit, its drop-ins and its environment files.
     pub fn read(&self) -> Result<(Launch, UnitSettings), String> {
+        let (directives, mut launch) = self.read_files().or_else(|error| {
+            let (directives, mut launch) = self.last_start(&error)?;
+            launch.warnings.push(format!("{error}; these are the settings of the last start"));
+            Ok::<_, String>((directives, launch))
+        })?;
+        let directory = directives.value("WorkingDirectory").unwrap_or("/");
+        launch.directory = directory.trim_start_matches('-').into();
+        let settings = self.settings(&directives, &mut launch);
+        Ok((launch, settings))
+    }
+
+    /// Lets the user `uid` know the member's present settings, whoever may read their files. No
+    /// process needs those of another unit.
+    pub fn publish(&self, uid: u32) -> Result<(), String> {
+        if self.name() != UNIT {
+            return Ok(());
+        }
+        let (directives, launch) = self.read_files().map_err(|error| error.to_string())?;
+        last_start::write_settings(&self.name(), directives, launch, uid)
+    }
+
+    fn last_start(&self, error: &Unreadable) -> Result<(Directives, Launch), String> {
+        let applies = error.is_denied() && self.is_systems && self.name() == UNIT;
+        let found = applies.then(|| last_start::read_settings(UNIT)).flatten();
+        found.ok_or_else(|| error.to_string())
+    }
+
+    fn read_files(&self) -> Result<(Directives, Launch), Unreadable> {
         let directives = self.directives()?;
-        let list = |key: &str| list(&directives, key);
         let mut launch = Launch::default();
-        for Directive { value, source, .. } in list("Environment") {
+        for Directive { value, source, .. } in directives.list(&["Environment"]) {
             for word in words(value) {
                 set(&mut launch, &word, source);
             }
         }
-        for Directive { value, .. } in list("EnvironmentFile") {
+        for Directive { value, .. } in directives.list(&["EnvironmentFile"]) {
             for path in environment_file::matching(value.trim_start_matches('-')) {
-                let file = environment_file::parse(&read(&path, value.starts_with('-'))?);
+                let file = environment_file::parse(&self.text(&path, value.starts_with('-'))?);
                 let path = path.display();
                 for (line, assignment) in file.assignments {
                     set(&mut launch, &assignment, &format!("{path}:{line}"));
@@ -131,49 +167,57 @@ impl Service {
                 );
             }
         }
-        let directory = list("WorkingDirectory").pop();
-        launch.directory = directory.map_or("/", |one| one.value.trim_start_matches('-')).into();
-        let settings = self.settings(&directives, &mut launch);
-        Ok((launch, settings))
+        Ok((directives, launch))
     }
 
-    /// The destinations of `BindPaths=`; `None` unless the unit has a private `/tmp`.
-    pub fn bound_beside_private_tmp(&self) -> Option<Vec<PathBuf>> {
-        let directives = self.directives().unwrap_or_default();
-        let is_on = |it: &Directive| {
-            let on = ["1", "yes", "y", "true", "t", "on", "disconnected"];
-            on.iter().any(|word| it.value.eq_ignore_ascii_case(word))
-        };
-        list(&directives, "PrivateTmp").pop().filter(|it| is_on(it))?;
-        // Each is SOURCE[:DESTINATION[:OPTIONS]].
-        let binds = list(&directives, "BindPaths").into_iter().flat_map(|it| words(&it.value));
-        let bound = binds.filter_map(|bind| {
-            Some(bind.trim_start_matches('-').split(':').take(2).last()?.into())
-        });
-        Some(bound.collect())
-    }
-
-    fn directives(&self) -> Result<Vec<Directive>, String> {
-        let mut directives = Vec::new();
-        for path in std::iter::once(self.unit.clone()).chain(self.drop_ins()) {
-            directives.extend(directives_of(&self.name(), &path, &read(&path, false)?));
+    fn directives(&self) -> Result<Directives, Unreadable> {
+        let mut directives = Directives::default();
+        for path in std::iter::once(self.unit.clone()).chain(self.drop_ins()?) {
+            directives.add(&self.name(), &path, &self.text(&path, false)?);
         }
         Ok(directives)
     }
 
+    fn text(&self, path: &Path, is_optional: bool) -> Result<String, Unreadable> {
+        match std::fs::read(path) {
+            Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+            Err(error) if is_optional && error.kind() == ErrorKind::NotFound => Ok(String::new()),
+            Err(error) => Err(Unreadable { unit: self.name(), path: path.to_owned(), error }),
+        }
+    }
+
+    /// The drop-in files sorted by name. Of two with the same name, the earlier directory wins.
+    fn drop_ins(&self) -> Result<Vec<PathBuf>, Unreadable> {
+        let mut found = BTreeMap::new();
+        for directory in self.directories.iter().rev() {
+            let path = directory.join(format!("{}.d", self.name()));
+            match std::fs::read_dir(&path) {
+                Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                    return Err(Unreadable { unit: self.name(), path, error });
+                }
+                entries => found.extend(
+                    entries.into_iter().flatten().flatten().map(|it| (it.file_name(), it.path())),
+                ),
+            }
+        }
+        let is_read = |path: &PathBuf| path.extension().is_some_and(|end| end == "conf");
+        Ok(found.into_values().filter(is_read).collect())
+    }
+
     /// Also gives `launch` the arguments of `ExecStart`.
-    fn settings(&self, directives: &[Directive], launch: &mut Launch) -> UnitSettings {
-        let files = list(directives, "EnvironmentFile").into_iter();
+    fn settings(&self, directives: &Directives, launch: &mut Launch) -> UnitSettings {
+        let files = directives.list(&["EnvironmentFile"]).into_iter();
         let files =
             files.flat_map(|it| environment_file::matching(it.value.trim_start_matches('-')));
         let mut settings = UnitSettings {
             service: self.clone(),
-            user: list(directives, "User").pop().map_or("root", |it| &it.value).to_owned(),
+            user: directives.value("User").unwrap_or("root").to_owned(),
             environment_files: files.collect(),
             command_file: None,
             wrapper: None,
+            directives: directives.clone(),
         };
-        let Some(command) = list(directives, "ExecStart").pop() else { return settings };
+        let Some(command) = directives.list(&["ExecStart"]).pop() else { return settings };
         settings.command_file = command.source.rsplit_once(':').map(|(path, _)| path.into());
         let mut words = words(&command.value).into_iter();
         let program = words.next().unwrap_or_default();
@@ -190,21 +234,26 @@ impl Service {
         }
         settings
     }
+}
 
-    /// The drop-in files sorted by name. Of two with the same name, the earlier directory wins.
-    fn drop_ins(&self) -> Vec<PathBuf> {
-        let mut found = BTreeMap::new();
-        let name = self.unit.file_name().unwrap_or_default().display();
-        for directory in self.directories.iter().rev() {
-            let entries = std::fs::read_dir(directory.join(format!("{name}.d")));
-            for entry in entries.into_iter().flatten().flatten() {
-                found.insert(entry.file_name(), entry.path());
-            }
-        }
-        found
-            .into_values()
-            .filter(|path| path.extension().is_some_and(|end| end == "conf"))
-            .collect()
+/// A file of a unit that cannot be read.
+struct Unreadable {
+    unit: String,
+    path: PathBuf,
+    error: std::io::Error,
+}
+
+impl Unreadable {
+    fn is_denied(&self) -> bool {
+        self.error.kind() == ErrorKind::PermissionDenied
+    }
+}
+
+impl fmt::Display for Unreadable {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { unit, path, error } = self;
+        let hint = if self.is_denied() { "; run this as root" } else { "" };
+        write!(out, "cannot read {}, a file of {unit}: {}{hint}", path.display(), io_error(error))
     }
 }
 
@@ -214,12 +263,6 @@ fn directories(unit_path: Option<&str>) -> Vec<PathBuf> {
         first => format!("{}{UNIT_PATH}", first.unwrap_or_default()),
     };
     path.split(':').filter(|directory| !directory.is_empty()).map(PathBuf::from).collect()
-}
-
-/// The assignments to `key`. In a unit file, an empty assignment resets a list.
-fn list<'a>(directives: &'a [Directive], key: &str) -> Vec<&'a Directive> {
-    let all: Vec<&Directive> = directives.iter().filter(|one| one.key == key).collect();
-    all.rsplit(|one| one.value.is_empty()).next().unwrap_or_default().to_vec()
 }
 
 /// The arguments that `program` gives to etcd, if it is etcd, a program that sets its priority, or a
@@ -247,90 +290,12 @@ fn server_arguments(program: &str, args: Vec<String>) -> Option<Vec<String>> {
     (is(&program, "etcd") && args.iter().all(is_literal)).then_some(args)
 }
 
-fn read(path: &Path, is_optional: bool) -> Result<String, String> {
-    match std::fs::read(path) {
-        Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
-        Err(error) if is_optional && error.kind() == ErrorKind::NotFound => Ok(String::new()),
-        Err(error) => {
-            let hint =
-                if error.kind() == ErrorKind::PermissionDenied { "; run this as root" } else { "" };
-            Err(format!(
-                "cannot read {}, a file of {UNIT}: {}{hint}",
-                path.display(),
-                io_error(&error)
-            ))
-        }
-    }
-}
-
 fn set(launch: &mut Launch, assignment: &str, source: &str) {
     if let Some((name, value)) = assignment.split_once('=') {
         launch.variables.retain(|(known, _)| known != name);
         launch.variables.push((name.to_owned(), value.to_owned()));
         launch.sources.insert(name.to_owned(), source.to_owned());
     }
-}
-
-fn directives_of(unit: &str, path: &Path, text: &str) -> Vec<Directive> {
-    let mut directives = Vec::new();
-    let mut in_service = false;
-    let text = with_unix_line_ends(text.trim_start_matches('\u{feff}'));
-    let mut lines = (1..).zip(text.lines()).filter(|(_, line)| !is_comment(line));
-    while let Some((number, line)) = lines.next() {
-        let mut line = line.trim().to_owned();
-        while let Some(head) = line.strip_suffix('\\') {
-            line = format!("{head} {}", lines.next().map_or("", |(_, next)| next.trim()));
-        }
-        if line.starts_with('[') {
-            in_service = line == "[Service]";
-        } else if let Some((key, value)) = line.split_once('=').filter(|_| in_service) {
-            let key = key.trim().to_owned();
-            let value = specifiers(unit, value.trim());
-            directives.push(Directive {
-                key,
-                value,
-                source: format!("{}:{number}", path.display()),
-            });
-        }
-    }
-    directives
-}
-
-/// Expands the `%` specifiers that etcd's units commonly use, and leaves the others.
-fn specifiers(unit: &str, text: &str) -> String {
-    let stem = unit.trim_end_matches(".service");
-    let system = rustix::system::uname();
-    let host = system.nodename().to_string_lossy();
-    let machine = || std::fs::read_to_string("/etc/machine-id").unwrap_or_default();
-    let parts = text.split("%%").map(|part| {
-        let part =
-            part.replace("%H", &host).replace("%l", host.split('.').next().unwrap_or_default());
-        let part = part.replace("%p", stem).replace("%N", stem).replace("%n", unit);
-        if part.contains("%m") { part.replace("%m", machine().trim()) } else { part }
-    });
-    parts.collect::<Vec<_>>().join("%")
-}
-
-/// Splits at blanks outside quotes, and removes quotes and backslashes.
-fn words(text: &str) -> Vec<String> {
-    let mut words = Vec::new();
-    let mut word = None::<String>;
-    let mut quote = None;
-    let mut characters = text.chars();
-    while let Some(character) = characters.next() {
-        match (quote, character) {
-            (_, '\\') => word.get_or_insert_default().extend(characters.next()),
-            (None, ' ' | '\t') => words.extend(word.take()),
-            (None, '"' | '\'') => {
-                quote = Some(character);
-                word = Some(word.unwrap_or_default());
-            }
-            _ if quote == Some(character) => quote = None,
-            _ => word.get_or_insert_default().push(character),
-        }
-    }
-    words.extend(word);
-    words
 }
 
 /// The arguments that a word of `ExecStart` stands for: `$NAME` is split into words, `${NAME}` is not.

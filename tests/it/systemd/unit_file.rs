@@ -12,8 +12,9 @@ use crate::support::cluster::address;
 use crate::support::process::Process;
 use crate::support::server::{Kind, Server};
 
-const UNITS: [&str; 12] = [
+const UNITS: [&str; 13] = [
     "etcd.service",
+    SETUP,
     "etcd-pki.service",
     "etcd-issuer.service",
     "etcd-renew.service",
@@ -26,6 +27,7 @@ const UNITS: [&str; 12] = [
     "etcd-backup-first.timer",
     "etcd-discovery.service",
 ];
+const SETUP: &str = "etcd-setup@.service";
 const PRESET: &str = "90-etcd.preset";
 /// The highest acceptable exposure score of `systemd-analyze security`.
 const EXPOSURE: f64 = 1.5;
@@ -62,11 +64,12 @@ fn in_effect(unit: &str, version: &str) -> String {
     text
 }
 
-/// The sandboxed services: all but the one that runs the administrator's own commands.
+/// The sandboxed services: all but the one that runs the administrator's own commands, and the one
+/// that must see what the sandbox hides.
 fn services() -> impl Iterator<Item = &'static str> {
-    UNITS
-        .into_iter()
-        .filter(|unit| unit.ends_with(".service") && *unit != "etcd-applications.service")
+    UNITS.into_iter().filter(|unit| {
+        unit.ends_with(".service") && !["etcd-applications.service", SETUP].contains(unit)
+    })
 }
 
 #[test]
@@ -259,7 +262,6 @@ const NEWER: &[(u32, &[&str])] = &[
     (232, &["ProtectSystem", "ProtectKernelTunables", "ProtectKernelModules"]),
     (232, &["ProtectControlGroups", "PrivateUsers", "RemoveIPC"]),
     (233, &["RestrictNamespaces", "SystemCallFilter"]),
-    (235, &["StateDirectory", "StateDirectoryMode", "LogsDirectory", "LogsDirectoryMode"]),
     (235, &["LockPersonality", "KeyringMode"]),
     (239, &["PrivateMounts"]),
     (242, &["ProtectHostname", "RestrictSUIDSGID"]),
@@ -300,8 +302,7 @@ fn a_newer_systemd_is_given_all_that_it_knows_and_no_more() {
             let added: BTreeSet<&str> = settings(added).into_iter().map(|(key, _)| key).collect();
             assert!(added.is_subset(&known), "{unit} on {version}: {added:?}");
             for key in known.difference(&added) {
-                let is_exempt = key.contains("Directory") && unit != "etcd.service"
-                    || (unit, *key) == ("etcd-pki.service", "PrivateUsers");
+                let is_exempt = (unit, *key) == ("etcd-pki.service", "PrivateUsers");
                 assert!(is_exempt, "{unit} on {version} lacks {key}");
             }
             assert_eq!(values(&text, "ProtectSystem"), ["full", "strict"], "{unit}");

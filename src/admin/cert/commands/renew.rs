@@ -5,9 +5,10 @@ use serde_json::json;
 use crate::args::Args;
 use crate::cert::context::{self, Context, short_duration};
 use crate::error::CommandError;
-use crate::flags::KEY_TYPE;
+use crate::flags::{KEY_TYPE, PKI_DIR};
 use crate::handler::{command, perform};
 use crate::machine::applications::{self, APPLICATIONS_DIR};
+use crate::machine::service;
 use crate::report::Report;
 use etcd_base::args::flags;
 use etcd_base::types::hash::sha256;
@@ -32,7 +33,7 @@ flags! { FLAGS + [APPLICATIONS_DIR, KEY_TYPE];
     FORCE: bool = "force", "Renew now, even if the certificate is not due for renewal.";
     IF_NEEDED: bool = "if-needed",
         "Do nothing if the certificate directory is not managed by `etcd cert` (it has no CA and \
-         no issuer.json). The directory is --pki-dir, by default the server's ETCD_PKI_DIR. The \
+         no issuer.json). The directory is --pki-dir, by default that of etcd.service. The \
          renewal timer uses this flag.";
     ISSUER: Vec<String> = "issuer",
         "Use these issuer URLs from now on, instead of the URLs in issuer.json.",
@@ -72,7 +73,7 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
     if !args.on(&IF_NEEDED) {
         return renew(&context::own_layout(args, context)?, args, context);
     }
-    let layout = context::service_layout(args, context)?;
+    let layout = timers_layout(args, context)?;
     layout.check_readable()?;
     if layout.has_ca() || layout.issuer().is_file() {
         return renew(&layout, args, context);
@@ -80,6 +81,16 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
     let mut report = Report::default();
     report.set("changed", false.into());
     Ok(report)
+}
+
+/// The timer's unit does not have the member's flags, drop-ins and YAML file.
+fn timers_layout(args: &Args, context: &Context) -> Result<Layout, CommandError> {
+    let named = context::service_layout(args, context)?;
+    if args.is_given(&PKI_DIR) || !context::is_default_dir(&named) {
+        return Ok(named);
+    }
+    let of_member = service(context).ok().flatten().and_then(|member| member.pki_dir());
+    Ok(of_member.map_or(named, |dir| Layout::of(&dir)))
 }
 
 fn renew(layout: &Layout, args: &Args, context: &Context) -> Result<Report, CommandError> {

@@ -20,6 +20,7 @@ mod installations;
 mod issuers;
 mod judgement;
 mod last_backup;
+mod logs;
 mod member_files;
 mod members;
 mod other_clusters;
@@ -36,6 +37,7 @@ mod service_findings;
 mod standbys;
 mod storage;
 mod survey;
+mod units;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

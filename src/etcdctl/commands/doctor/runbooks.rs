@@ -15,6 +15,7 @@ pub(super) fn path(id: &str) -> String {
         | "renewal"
         | "sole-issuer" => "certificate-expiry.md",
         "damaged" | "repaired" => "damaged-store.md",
+        "denied" | "log-failing" | "unit-failed" => "access-denied.md",
         "disk-full" => "disk-full.md",
         "ca-exposed" | "former-member" => "lost-machine.md",
         "members-missing" | "no-quorum" | "other-history" | "recovery-unfinished" => {

@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout_at};
 use super::blocking;
 use super::installations::{Processes, listens_at, of_directory};
 use super::survey::{Probe, Survey};
+use super::units::Units;
 use crate::session::Environment;
 use etcd_admin::key_advice;
 use etcd_admin::preflight::start_refusals;
@@ -52,6 +53,8 @@ pub(super) struct Examination {
     pub(super) recovering: Option<PathBuf>,
     /// Whether the last run of `etcd-backup.service` has failed.
     pub(super) has_backup_failed: bool,
+    /// `None` unless systemd runs the service.
+    pub(super) units: Option<Units>,
     /// `None` if the service serves.
     pub(super) start: Option<Start>,
 }
@@ -61,7 +64,7 @@ pub(super) struct Examination {
 pub(super) struct Unit(String);
 
 impl Unit {
-    async fn show(unit: &str, properties: &str, deadline: Instant) -> Self {
+    pub(super) async fn show(unit: &str, properties: &str, deadline: Instant) -> Self {
         let words = vec!["show".to_owned(), format!("--property={properties}"), unit.to_owned()];
         Self(output("systemctl", words, deadline).await.unwrap_or_default())
     }
@@ -215,7 +218,8 @@ impl LocalService {
                 Unit::default()
             }
         };
-        let (backup, recovering, unit, joining, mut start) = join!(
+        let (units, backup, recovering, unit, joining, mut start) = join!(
+            Units::examine(self, deadline),
             show("etcd-backup.service", "Result"),
             blocking(deadline, move || data_dir.filter(|dir| RecoveryDir::is_unfinished(dir))),
             show("etcd.service", "ActiveState,SubState,StatusText"),
@@ -230,10 +234,11 @@ impl LocalService {
         }
         Examination {
             unit,
+            units,
             responder,
             joining: joining.flatten(),
             recovering: recovering.flatten(),
-            has_backup_failed: matches!(backup.property("Result"), Some("exit-code" | "timeout")),
+            has_backup_failed: backup.property("Result").is_some_and(|it| it != "success"),
             start,
         }
     }
@@ -273,7 +278,8 @@ impl LocalService {
         let (refusals, mut membership) = files.unwrap_or_else(|| unchecked("no result in time"));
         let (has_data, has_lost_it) = store.flatten().unwrap_or_default();
         // A machine that is gone holds up the diagnosis, but this much needs no other member.
-        if has_lost_it && matches!(membership, Membership::Unchecked(_)) {
+        // Invalid settings may name another directory than the one with the data.
+        if has_lost_it && self.loaded.is_some() && matches!(membership, Membership::Unchecked(_)) {
             let restore = Advice::RecoverBackup.instruction(&self.installation);
             let error = format!(
                 "this machine was a member, but its etcd data is missing or not safe to start \

@@ -8,6 +8,7 @@ use super::quorum::silent_voters;
 use super::report::Report;
 use super::service::{Examination, LocalService, Membership, Start};
 use super::survey::Survey;
+use super::units::Units;
 use etcd_admin::checklist::{Finding, Severity};
 use etcd_installation::{Advice, Installation};
 use etcd_lifecycle::Cause;
@@ -24,6 +25,9 @@ pub(super) fn check(facts: &Facts, report: &mut Report) -> bool {
     };
     let on = &service.installation;
     settings(service, report);
+    if let Some(units) = &found.units {
+        units.check(found.start.is_none(), report);
+    }
     if let Some(data_dir) = &found.recovering {
         let summary = "`etcd recover` was interrupted on this machine, or is still running.";
         let finding = Finding::new(
@@ -69,6 +73,11 @@ pub(super) fn check(facts: &Facts, report: &mut Report) -> bool {
     };
     let finding = describe(service, found, start, report);
     let is_running = !service.is_unit() || found.unit.is_active();
+    // What the service cannot reach says nothing about its data.
+    if !is_running && found.units.as_ref().is_some_and(Units::is_member_denied) {
+        report.add(finding.advice("First resolve the finding `denied`."));
+        return true;
+    }
     let files = facts.files.as_ref().filter(|_| found.responder.is_none());
     if files.is_some_and(|files| !files.expired(facts.now).is_empty()) {
         let text = "After you have replaced the expired certificates, start etcd:";

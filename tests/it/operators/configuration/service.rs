@@ -64,6 +64,18 @@ fn config_check_knows_the_variables_that_the_service_has_beside_the_file() {
 }
 
 #[test]
+fn config_check_takes_the_environment_file_or_nothing_for_the_service() {
+    let (host, folder) = installed("ETCD_NAME=db1\n");
+    let file = format!("{folder}/etcd.conf");
+    for words in [["config", "check"].as_slice(), &["config", "check", &file]] {
+        host.write("etcd.conf", "ETCD_NAME=db1\n");
+        host.etcd(words, &[]).assert(0, &[]);
+        host.write("etcd.conf", "ETCD_HEARTBEAT_INTERVAL=soon\nETCD_NAEM=db1\n");
+        host.etcd(words, &[]).assert(1, &["soon", "ETCD_NAEM"]);
+    }
+}
+
+#[test]
 fn config_check_and_set_foresee_a_directory_in_the_private_tmp() {
     const PRIVATE: &str = "is in a private temporary directory of etcd.service";
     let (host, _) = installed("ETCD_CONFIG_FILE=etcd.yml\nETCD_REQUIRE_TLS=false\nETCD_PKI_DIR=\n");

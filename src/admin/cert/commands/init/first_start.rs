@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 use super::{Args, CommandError, Config, Context, Report, config, context};
 use crate::flags::PKI_DIR;
 use crate::machine::new_cluster;
-use etcd_config::{ClusterState, Tls};
-use etcd_installation::{Advice, CertTask, Lasting, lasting_files};
+use etcd_config::last_start::read_denial;
+use etcd_config::{ClusterState, Service, Tls};
+use etcd_installation::{Advice, CertTask, Lasting, lasting_files, own_unit};
 use etcd_pki::certs::{Layout, Lifetimes, Pki};
 use etcd_storage::datadir;
 
@@ -15,14 +16,42 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
     let mut flags: Vec<_> = super::server_flags(args, None).into_iter().map(Into::into).collect();
     let dir = args.get(&PKI_DIR).filter(|_| args.is_given(&PKI_DIR));
     flags.extend(dir.map(|dir| format!("--pki-dir={dir}").into()));
-    let loaded = config::Launch::new(&flags, context.env.iter().cloned())
-        .load(datadir::contents)
-        .map_err(CommandError::Ended)?;
+    let mut launch = config::Launch::new(&flags, context.env.iter().cloned());
+    let has_flags = !flags.is_empty() || add_flags_of_own_unit(&mut launch);
     let mut report = Report::default();
     report.set("changed", false.into());
-    prepare(&loaded.config, args, context, &mut report)?;
-    new_cluster::mark(&loaded.config, &mut report);
+    let prepared = launch.load(datadir::contents).map_err(CommandError::Ended).and_then(|loaded| {
+        prepare(&loaded.config, args, context, &mut report)?;
+        new_cluster::mark(&loaded.config, &mut report);
+        Ok(())
+    });
+    let Err(error) = prepared else { return Ok(report) };
+    if let Some(denial) = own_unit().and_then(|unit| read_denial(&unit)) {
+        return Err(CommandError::Failed(denial));
+    }
+    if has_flags {
+        return Err(error);
+    }
+    report.warn(
+        "no certificates were created, because the unit starts a script whose flags are unknown",
+    );
     Ok(report)
+}
+
+/// `ExecStartPre=` gets the unit's variables, but not the flags of `ExecStart=`. False if the unit
+/// has flags that cannot be known.
+fn add_flags_of_own_unit(launch: &mut config::Launch) -> bool {
+    let service = own_unit().and_then(|name| Service::find_unit(&name, None));
+    let mut completed = launch.clone();
+    let Some(Ok(unit)) = service.map(|service| service.complete(&mut completed)) else {
+        return true;
+    };
+    let is_before_start =
+        unit.directives.items(&["ExecStartPre"]).iter().any(|it| it == "--if-needed");
+    if is_before_start {
+        *launch = completed;
+    }
+    !is_before_start || unit.wrapper.is_none()
 }
 
 /// Makes the CA and the certificates if `config` needs files that are missing.

@@ -1,0 +1,117 @@
+//! Finds what a unit's sandbox, or an owner or a mode, keeps the unit from doing, and the narrowest
+//! cure. Root looks from outside the sandbox, where the causes are visible.
+
+mod cure;
+mod examiner;
+mod needs;
+mod sandbox;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+use std::path::Path;
+
+use crate::directories::to_be_prepared;
+use crate::service_user::{group_id, output};
+use crate::{Installation, ServiceUser};
+use cure::Cure;
+use etcd_config::{Directives, UnitSettings};
+use examiner::Examiner;
+pub(crate) use sandbox::Sandbox;
+
+/// Everything that one unit is denied.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Denial {
+    pub unit: String,
+    /// A sentence for each path or port.
+    pub causes: Vec<String>,
+    /// The shell command that removes the causes, as far as a command can.
+    pub command: Option<String>,
+    /// Sentences about what the command gives up, and about what only a person can decide.
+    pub remarks: Vec<String>,
+}
+
+impl fmt::Display for Denial {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { unit, causes, command, remarks } = self;
+        let run = command.iter().map(|it| format!("To fix this, run `{it}`, and restart {unit}."));
+        let all = causes.iter().cloned().chain(run).chain(remarks.iter().cloned());
+        out.write_str(&all.collect::<Vec<_>>().join(" "))
+    }
+}
+
+impl Installation {
+    /// Whether [`Self::denial`] can tell: it takes root, and a unit that systemd runs.
+    pub fn can_find_denial(&self) -> bool {
+        self.unit().is_some_and(|it| it.service.is_systems && Sandbox::of(&it.directives).is_some())
+            && rustix::process::geteuid().is_root()
+            && Path::new("/run/systemd/system").is_dir()
+    }
+
+    /// What the next start of this unit will be denied.
+    pub fn denial(&self) -> Option<Denial> {
+        let unit = self.unit().filter(|_| self.can_find_denial())?;
+        let member = self.sibling("etcd.service").and_then(Result::ok);
+        find(self, unit, member.as_ref(), systemd_version)
+    }
+}
+
+fn find(
+    on: &Installation,
+    unit: &UnitSettings,
+    member: Option<&Installation>,
+    systemd_version: fn() -> u32,
+) -> Option<Denial> {
+    let name = unit.service.name();
+    let directives = &unit.directives;
+    let sandbox = Sandbox::of(directives)?;
+    let user = match user_of(directives) {
+        Ok(user) => user,
+        Err(why) => {
+            let causes = vec![format!("{name} cannot start, because {why}.")];
+            let remarks = vec!["Create it, or correct the unit.".to_owned()];
+            return Some(Denial { unit: name, causes, command: None, remarks });
+        }
+    };
+    let is_set_up = directives.items(&["Wants"]).iter().any(|it| it.starts_with("etcd-setup@"));
+    let members_unit = member.filter(|_| needs::shares_members_files(&name));
+    let mut examiner = Examiner {
+        prepared: if is_set_up { to_be_prepared(&name, &user) } else { Vec::new() },
+        members_user: members_unit.and_then(|it| user_of(&it.unit()?.directives).ok()),
+        user,
+        sandbox,
+        systemd_version,
+        cure: Cure::default(),
+    };
+    let needs = needs::of(on, unit, member);
+    let mut causes = Vec::new();
+    let mut deny = |action: String, reasons: Vec<String>| {
+        if !reasons.is_empty() {
+            causes.push(format!("{name} cannot {action}, because {}.", reasons.join(", and ")));
+        }
+    };
+    for need in &needs.paths {
+        deny(need.action(), examiner.path(need));
+    }
+    for (setting, port) in &needs.ports {
+        deny(format!("listen on port {port} ({setting})"), examiner.port(*port));
+    }
+    if let Some(program) = &needs.program {
+        deny(format!("run {}", program.display()), examiner.system_calls(program));
+    }
+    let (command, remarks) = examiner.cure.finish(&unit.service.drop_in("zz-allow.conf"));
+    (!causes.is_empty()).then_some(Denial { unit: name, causes, command, remarks })
+}
+
+fn user_of(directives: &Directives) -> Result<ServiceUser, String> {
+    let mut user = ServiceUser::named(directives.value("User"), directives.value("Group"))?;
+    let more = directives.items(&["SupplementaryGroups"]);
+    user.groups.extend(more.iter().filter_map(|group| group_id(group)));
+    Ok(user)
+}
+
+/// An unknown version counts as the oldest, whose cures work everywhere.
+fn systemd_version() -> u32 {
+    let banner = output("systemctl", &["--version"]).unwrap_or_default();
+    banner.split_whitespace().nth(1).and_then(|word| word.parse().ok()).unwrap_or_default()
+}
