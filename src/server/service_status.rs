@@ -2,7 +2,7 @@
 //! start makes progress.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::watch;
@@ -12,7 +12,9 @@ use etcd_base::tasks::{Stage, Supervisor, until_tick};
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::ids::MemberId;
 use etcd_base::types::phrase::Phrase;
+use etcd_config::{Launch, Service};
 use etcd_consensus::{Node, Reach};
+use etcd_installation::own_unit;
 use etcd_net::transport::{Credentials, Expiry};
 use etcd_proto::etcdserverpb::AlarmType;
 use etcd_state::Reader;
@@ -116,15 +118,23 @@ async fn report_changes(
 ) {
     let mut last_status = String::new();
     let mut cpu_time = Duration::ZERO;
+    let mut worked = Duration::ZERO;
+    let mut reported_at = Instant::now();
+    let may_wait_for_ever = !is_restarted_after_timeout();
     loop {
         let phase = changes.borrow_and_update().clone();
         let text = status_line(&phase, problems.borrow().as_deref());
         if !matches!(phase, Phase::Serving(_)) {
             let now = process_cpu_time();
-            if makes_progress(&phase, now.saturating_sub(cpu_time)) {
-                notifier.extend_timeout(EXTENSION);
+            let is_working = makes_progress(&phase, now.saturating_sub(cpu_time));
+            if is_working {
+                worked += reported_at.elapsed();
             }
-            cpu_time = now;
+            if is_working || (may_wait_for_ever && waits(&phase)) {
+                // Members that wait for longer than they work are sure to meet, however they restart.
+                notifier.extend_timeout(EXTENSION.max(2 * worked));
+            }
+            (cpu_time, reported_at) = (now, Instant::now());
         }
         if text != last_status {
             notifier.status(&text);
@@ -138,17 +148,34 @@ async fn report_changes(
     }
 }
 
-/// Whether the server's start is making progress. Waiting for other members or for disk space
-/// always counts; local work must use CPU time, so that a start which hangs on a dead disk times
-/// out.
+/// Local work must use CPU time, so that a start which hangs on a dead disk times out.
 fn makes_progress(phase: &Phase, cpu_time: Duration) -> bool {
+    let is_catching_up =
+        matches!(phase, Phase::Joining { node, logged } if node.status().applied >= *logged);
+    !waits(phase) && (is_catching_up || cpu_time >= MIN_BUSY_TIME)
+}
+
+/// Whether the start depends on others. Such a start times out, as etcd's does, because the boot
+/// waits for it. systemd then starts the member again.
+fn waits(phase: &Phase) -> bool {
     match phase {
-        Phase::Working(_) | Phase::Converting(_) => cpu_time >= MIN_BUSY_TIME,
-        Phase::Joining { node, logged } => {
-            node.status().applied >= *logged || cpu_time >= MIN_BUSY_TIME
-        }
-        _ => true,
+        Phase::AmongGo(_) | Phase::WaitingForSpace(_) | Phase::Waiting(_) => true,
+        Phase::Joining { node, .. } => node.status().leader.is_none(),
+        Phase::Working(_) | Phase::Converting(_) | Phase::Serving(_) => false,
     }
+}
+
+/// False if this server's unit would stay down after a timeout, so that the member would never join.
+fn is_restarted_after_timeout() -> bool {
+    let service = own_unit().and_then(|name| Service::find_unit(&name, None));
+    let unit = service.and_then(|service| service.settings_for(&Launch::default()).ok());
+    unit.filter(|unit| unit.wrapper.is_none() || unit.service.name().starts_with("etcd"))
+        .is_none_or(|unit| {
+            matches!(
+                unit.directives.value("Restart"),
+                Some("always" | "on-failure" | "on-abnormal")
+            )
+        })
 }
 
 fn process_cpu_time() -> Duration {
@@ -303,12 +330,12 @@ mod tests {
     }
 
     #[test]
-    fn a_stalled_start_gets_no_timeout_extension() {
+    fn a_stalled_or_waiting_start_gets_no_timeout_extension() {
         let idle = Duration::from_micros(100);
         let busy = Duration::from_millis(20);
         let works = Phase::Working("opening the log");
         assert!(!makes_progress(&works, idle) && makes_progress(&works, busy));
-        assert!(makes_progress(&Phase::WaitingForSpace(Space::unlimited()), idle));
-        assert!(makes_progress(&Phase::Waiting("others"), idle));
+        assert!(!makes_progress(&Phase::WaitingForSpace(Space::unlimited()), busy));
+        assert!(!makes_progress(&Phase::Waiting("others"), busy));
     }
 }

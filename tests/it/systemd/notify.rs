@@ -8,6 +8,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use etcd::certs::Purpose;
 
@@ -134,9 +135,10 @@ fn lines_for_the_journal_carry_their_priority() {
     }
 }
 
-/// One member of three is not ready, reports why, and keeps extending its start timeout.
+/// One member of three is not ready, reports why, and lets its start time out, so that a boot
+/// can continue.
 #[test]
-fn a_member_without_a_quorum_reports_it_and_extends_its_timeout() {
+fn a_member_without_a_quorum_reports_it_and_does_not_extend_its_timeout() {
     let manager = Manager::new();
     let home = tempfile::tempdir().unwrap();
     let mut command = Kind::Ours.daemon(home.path(), "http", "http://127.0.0.1:1");
@@ -148,8 +150,7 @@ fn a_member_without_a_quorum_reports_it_and_extends_its_timeout() {
     let waits = "STATUS=waiting for quorum: 1 of 3 members reachable, 2 needed";
     let (_, before) = manager.wait_for_with_earlier(waits);
     assert!(!before.iter().any(|line| line.starts_with("READY=")), "{before:?}");
-    manager.wait_for("EXTEND_TIMEOUT_USEC=60000000");
-    manager.wait_for("EXTEND_TIMEOUT_USEC=60000000");
+    assert!(!manager.receives_within(Duration::from_secs(3), "EXTEND_TIMEOUT_USEC="));
     process.signal("TERM");
     manager.wait_for("STOPPING=1");
     assert_eq!(process.wait_end().signal(), Some(15));
