@@ -1,22 +1,13 @@
 //! The global allocator of the three programs. The library sets none, so that its users can choose.
 
-use mimalloc::sys::{
-    mi_option_arena_eager_commit, mi_option_arena_purge_immediate_size, mi_option_purge_delay,
-};
+use mimalloc::sys::{mi_option_arena_purge_immediate_size, mi_option_purge_delay};
 use mimalloc::{MiMalloc, option_set};
-use rustix::fs::{Access, access};
 
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
-/// Makes mimalloc return free memory to the kernel sooner than by default. It must run before the
-/// first allocation.
+/// Makes mimalloc return free memory to the kernel sooner than by default.
 pub(crate) fn tune() {
-    // Where `ProcSubset=pid` hides this file, mimalloc assumes that unused mappings are free, and
-    // makes 1 GiB writable. With `vm.overcommit_memory=2` other programs then lack that memory.
-    if access(c"/proc/sys/vm/overcommit_memory", Access::READ_OK).is_err() {
-        option_set(mi_option_arena_eager_commit, 0);
-    }
     // mimalloc's purge delay, in milliseconds. With no delay, every large range request faults its
     // pages in again, which costs 50% more CPU.
     option_set(mi_option_purge_delay, 50);

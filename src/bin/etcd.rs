@@ -19,10 +19,10 @@ fn main() {
 }
 
 fn run() -> ExitCode {
-    allocator::tune();
     if let Some(code) = entrypoint::dispatch() {
         return code;
     }
+    allocator::tune();
     etcd::types::version::set_commit(option_env!("ETCD_GIT_SHA"));
     let mut arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     let environment = tls_environment::operator_variables;

@@ -267,7 +267,7 @@ const NEWER: &[(u32, &[&str])] = &[
     (242, &["ProtectHostname", "RestrictSUIDSGID"]),
     (244, &["ProtectKernelLogs"]),
     (245, &["ProtectClock"]),
-    (247, &["ProtectProc", "ProcSubset"]),
+    (247, &["ProtectProc", "ProcSubset", "Environment"]),
     (248, &["PrivateIPC"]),
 ];
 
