@@ -1,19 +1,20 @@
 //! Rebuilding the index: from a checkpoint and the records above it, or from all records.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
+use std::ops::{Bound, ControlFlow};
 use std::path::Path;
 
 use bytes::Bytes;
 
 use super::checkpoint::{self, Chain, Stamp};
-use super::index::{Index, KeyMeta};
+use super::index::{Index, KeyMeta, Root};
 use super::record;
 use crate::error::{CheckpointError, StateError};
 use crate::lease::Leases;
-use crate::persistence::progress::{Compactions, Progress, V2Trim, deleted_up_to};
+use crate::persistence::progress::{self, Compactions, Progress, V2Trim};
 use etcd_base::types::ids::LeaseId;
-use etcd_base::types::revision::Revision;
+use etcd_base::types::range::KeyRange;
+use etcd_base::types::revision::{REVISION_BYTES, Revision};
 use etcd_storage::encryption::Cipher;
 use etcd_storage::engine::{Engine, Space};
 
@@ -47,7 +48,8 @@ pub(crate) fn read_checkpoint(path: &Path, cipher: Option<&Cipher>) -> Option<(I
     })
 }
 
-/// Rebuilds the in-memory key index at startup, as of the last revision in storage.
+/// Rebuilds the in-memory key index at startup, as of the last revision in storage. `checkpoint` must
+/// be one that [`fits`].
 pub(crate) fn reopen(
     engine: &Engine,
     checkpoint: Option<(Index, Chain)>,
@@ -55,10 +57,7 @@ pub(crate) fn reopen(
     compactions: Compactions,
     v2_trim: V2Trim,
 ) -> Result<Reopened, StateError> {
-    let complete_from = deleted_up_to(&engine.view(), compactions.scheduled)?.max(v2_trim.revision);
-    let loaded =
-        checkpoint.filter(|(_, chain)| fits(chain.stamp, progress, compactions, complete_from));
-    let (index, chain) = loaded.unzip();
+    let (index, chain) = checkpoint.unzip();
     let mut index = index.unwrap_or_default();
     let stamp = chain.map(|chain| chain.stamp);
     let from = Revision::new(stamp.map_or(0, |stamp| stamp.revision + 1), 0).to_bytes();
@@ -73,7 +72,61 @@ pub(crate) fn reopen(
         check.follow(replay(&mut index, &key, value)?)?;
     }
     check.finish()?;
+    if chain.is_none() {
+        check_bytes(origin.replayed_bytes, progress.written, progress::freed(&engine.view())?)?;
+    }
     Ok(Reopened { index, origin })
+}
+
+/// Checks that the `stored` bytes of all records are those that were written and not freed. Below
+/// the compacted revision nothing else shows that a record, or its deletion, is lost.
+fn check_bytes(stored: u64, written: u64, freed: u64) -> Result<(), StateError> {
+    // The empty record with which a restore raises the revision does not count as written.
+    let surplus = stored.saturating_add(freed).checked_sub(written);
+    if surplus.is_some_and(|bytes| bytes == 0 || bytes == REVISION_BYTES as u64) {
+        return Ok(());
+    }
+    Err(StateError::Incomplete(format!(
+        "the records take {stored} bytes, but {written} bytes were written and {freed} bytes \
+         compacted"
+    )))
+}
+
+/// Whether the database has the records that [`reopen`] takes on trust from a checkpoint that
+/// [`fits`]. Only those above [`Engine::last_record_in_tables`] are in doubt, so this reads little.
+pub(crate) fn has_records(
+    engine: &Engine,
+    checkpoint: &Root,
+    stamp: Stamp,
+    compactions: Compactions,
+    v2_trim: V2Trim,
+) -> Result<bool, StateError> {
+    let last = engine.last_record_in_tables().and_then(Revision::from_bytes);
+    let certain = last.map_or(0, |(at, _)| at.main);
+    let end = stamp.revision.max(compactions.scheduled);
+    if certain >= end {
+        return Ok(true);
+    }
+    // No compaction has passed the checkpoint, so the record of each of its live keys must exist.
+    let mut live = Vec::new();
+    checkpoint.for_each(&KeyRange::From(Bytes::new()), |_, meta| {
+        live.extend((meta.modified.main > certain).then_some(meta.modified));
+        ControlFlow::Continue(())
+    });
+    live.sort_unstable();
+    let mut live = live.into_iter().peekable();
+    let dense_from = compactions.scheduled.max(v2_trim.revision).min(stamp.revision);
+    let kept_from = dense_from.max(certain).max(1);
+    let mut check = ContinuityCheck { kept_from, newest: kept_from, end };
+    let [from, to] = [certain, end].map(|main| Revision::new(main.saturating_add(1), 0).to_bytes());
+    for pair in engine.scan(Space::Records, Bound::Included(&from), Bound::Excluded(&to)) {
+        let (at, _) = record::read_key(&pair?.0)?;
+        live.next_if_eq(&at);
+        if check.follow(at.main).is_err() {
+            return Ok(false);
+        }
+    }
+    Ok(live.peek().is_none() && check.finish().is_ok())
 }
 
 /// Verifies all records as [`reopen`] does, without building an index. Returns the leases that have
@@ -142,9 +195,16 @@ impl ContinuityCheck {
     }
 }
 
-/// Whether replaying records can bring an index checkpoint up to date. No record above revision
-/// `complete_from` has been deleted.
-fn fits(stamp: Stamp, progress: &Progress, compactions: Compactions, complete_from: i64) -> bool {
+/// Whether replaying records can bring an index checkpoint up to date.
+pub(crate) fn fits(
+    engine: &Engine,
+    stamp: Stamp,
+    progress: &Progress,
+    compactions: Compactions,
+    v2_trim: V2Trim,
+) -> Result<bool, StateError> {
+    let complete_from =
+        progress::deleted_up_to(&engine.view(), compactions.scheduled)?.max(v2_trim.revision);
     // Reject an index checkpoint that is newer than the records (after a power cut), older than a
     // compaction that has begun to delete (the records to replay may be gone), or compacted further
     // than the store (records would be orphaned).
@@ -161,7 +221,7 @@ fn fits(stamp: Stamp, progress: &Progress, compactions: Compactions, complete_fr
              database"
         );
     }
-    fits
+    Ok(fits)
 }
 
 /// Replays a stored record into the index and returns its main revision.

@@ -20,7 +20,7 @@ use crate::membership::Members;
 use crate::metrics::OpTotals;
 use crate::mvcc::cache::ValueCache;
 use crate::mvcc::index::{Index, Root};
-use crate::mvcc::rebuild_index::{self, Origin, Reopened};
+use crate::mvcc::rebuild_index::{self, Origin, Reopened, has_records};
 use crate::mvcc::record::Records;
 use crate::mvcc::write::{Start, Writer};
 use crate::persistence::progress;
@@ -81,12 +81,17 @@ impl Loaded {
         });
         let engine = engine?;
         let loaded = Self::around(&engine, |progress, compactions, v2_trim| {
-            let is_ahead =
-                index.as_ref().is_some_and(|(_, chain)| chain.stamp.revision > progress.revision);
-            if let Some(path) = checkpoint.filter(|_| is_ahead) {
-                remove_checkpoint(path)?;
+            let mut usable = None;
+            if let Some((path, (index, chain))) = checkpoint.zip(index) {
+                let stamp = chain.stamp;
+                let fits = rebuild_index::fits(&engine, stamp, progress, compactions, v2_trim)?;
+                if fits && has_records(&engine, index.view(), stamp, compactions, v2_trim)? {
+                    usable = Some((index, chain));
+                } else if fits || stamp.revision > progress.revision {
+                    remove_checkpoint(path)?;
+                }
             }
-            rebuild_index::reopen(&engine, index, progress, compactions, v2_trim)
+            rebuild_index::reopen(&engine, usable, progress, compactions, v2_trim)
         })?;
         Ok((engine, loaded))
     }
@@ -190,7 +195,8 @@ impl Loaded {
 }
 
 /// Removes an index checkpoint that is ahead of the records, as one that is left over beside an older
-/// copy of them. It would seem to fit once other writes have reached its revision.
+/// copy of them. It would seem to fit once other writes have reached its revision, or once a flush
+/// has put a gap into the tables.
 fn remove_checkpoint(path: &Path) -> Result<(), StorageError> {
     let removed =
         fs::remove_file(path).and_then(|()| path.parent().map_or(Ok(()), files::sync_dir));

@@ -40,6 +40,7 @@ mod snapshot {
 mod persistence {
     mod checkpoints;
     mod incomplete;
+    mod live_copy;
     mod reopen;
     mod write_behind;
 }

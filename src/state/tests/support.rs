@@ -110,6 +110,20 @@ impl Store {
         Self { machine, reader, options, registry, index, data: None, dir }
     }
 
+    /// Like [`Self::reopen`], and lets `read` see the directory while nothing changes it.
+    pub(super) fn paused(self, read: impl FnOnce(&Path)) -> Self {
+        let Self { machine, reader, options, registry, index, data, dir } = self;
+        drop((machine, reader));
+        read(dir.path());
+        let (machine, reader) = open(&dir.path().join("state"), &options, &registry);
+        Self { machine, reader, options, registry, index, data, dir }
+    }
+
+    /// The files that a crash leaves.
+    pub(super) fn into_files(self) -> TempDir {
+        self.dir
+    }
+
     /// Simulates a crash, lets `change` modify the stored data, and tries to open it.
     pub(super) fn changed(self, change: impl FnOnce(&Engine)) -> Result<(), StateError> {
         let Self { machine, reader, options, dir, .. } = self;

@@ -1,7 +1,9 @@
 //! An open fjall database. The [`Engine`](super::Engine) replaces it after the disk was full.
 
+use std::collections::HashSet;
 use std::path::Path;
 
+use bytes::Bytes;
 use fjall::{AbstractTree, CompressionType, Keyspace};
 
 use super::{Options, StorageError};
@@ -14,6 +16,8 @@ use etcd_base::telemetry::engine_errors::EngineErrors;
 /// records whatever its size, and it never shrinks.
 const STORED_PER_CACHED: u64 = 4;
 const MIN_CACHE_BYTES: u64 = 8 << 20;
+/// The directory of [`Space::Records`] in a database.
+pub(super) const RECORDS: &str = "keyspaces/1";
 
 /// The open fjall database. Every reader and writer holds an `Arc` of it, so it closes only when
 /// unused.
@@ -69,6 +73,13 @@ impl Database {
         self.spaces.iter().filter_map(|space| space.tree.get_highest_persisted_seqno()).max()
     }
 
+    /// The highest key in those tables of the records that have one of these IDs.
+    pub(super) fn last_record_in(&self, ids: &HashSet<u64>) -> Option<Bytes> {
+        let version = self.space(Space::Records).tree.current_version();
+        let tables = version.iter_tables().filter(|table| ids.contains(&table.id()));
+        tables.map(|table| table.metadata.key_range.max()).max().map(|key| key.to_vec().into())
+    }
+
     /// The highest sequence number in any table or memtable.
     pub(super) fn newest(&self) -> Option<u64> {
         self.spaces.iter().filter_map(|space| space.tree.get_highest_seqno()).max()
@@ -79,7 +90,7 @@ impl Options {
     /// The part of [`Self::cache_bytes`] that the database in `dir` is too small for, if it is opened
     /// now.
     pub fn unused_cache_bytes(&self, dir: &Path) -> u64 {
-        let tables = dir.join("keyspaces/1/tables").read_dir().into_iter().flatten().flatten();
+        let tables = dir.join(RECORDS).join("tables").read_dir().into_iter().flatten().flatten();
         let stored: u64 = tables.filter_map(|table| Some(table.metadata().ok()?.len())).sum();
         self.cache_bytes.saturating_sub(MIN_CACHE_BYTES.max(stored / STORED_PER_CACHED))
     }

@@ -85,6 +85,7 @@ struct Inner {
     /// Whether the process survives a failed write, because this database can be discarded.
     expendable: AtomicBool,
     dir: PathBuf,
+    last_in_tables: Option<Bytes>,
     _writeback: Option<Writeback>,
 }
 
@@ -94,7 +95,10 @@ impl Engine {
     pub fn open(dir: &Path, options: &Options) -> Result<Self, StorageError> {
         verify::manifests(dir)?;
         let cut = journal_repair::repair(dir)?;
+        // Read first, because fjall begins to flush as soon as it is open.
+        let listed = verify::listed_tables(&dir.join(database::RECORDS)).unwrap_or_default();
         let database = Database::open(dir, options)?;
+        let last_in_tables = database.last_record_in(&listed.into_iter().collect());
         if let Some(cut) = cut {
             // fjall syncs a journal before flushing its batches to a table. So if a table holds a
             // batch that journal repair cut off, the repair removed damage, not a torn write.
@@ -113,6 +117,7 @@ impl Engine {
             merges: AtomicBool::new(false),
             expendable: AtomicBool::new(false),
             dir: dir.to_path_buf(),
+            last_in_tables,
             _writeback: Writeback::of(&[dir.to_path_buf(), tables]),
         };
         let engine = Self { inner: Opaque::new(inner) };
@@ -120,6 +125,14 @@ impl Engine {
         engine.undo_runs()?;
         failpoint::hit(Point::StartState);
         Ok(engine)
+    }
+
+    /// The highest key of [`Space::Records`] that was in a table before the database was opened.
+    ///
+    /// The journals have supplied the records above it. They may have gaps in a copy of a running
+    /// member, which can have older tables than its journals presuppose.
+    pub fn last_record_in_tables(&self) -> Option<&[u8]> {
+        self.inner.last_in_tables.as_deref()
     }
 
     /// Commits all staged changes to fjall as one batch. May block for seconds on a busy disk, and

@@ -103,6 +103,12 @@ pub(crate) fn manifest(
     tables.iter().try_for_each(|table| table_archive::check_table(&folder.join(table.to_string())))
 }
 
+/// The IDs of the tables in the current manifest of a keyspace; `None` if it cannot be read.
+pub(crate) fn listed_tables(keyspace: &Path) -> Option<Vec<u64>> {
+    let number = u64::from_le_bytes(*fs::read(keyspace.join(CURRENT)).ok()?.first_chunk()?);
+    table_archive::tables(&keyspace.join(format!("v{number}")))
+}
+
 /// The path and the checksum of each table.
 pub(crate) fn tables(spaces: &[Keyspace]) -> Vec<(PathBuf, u128)> {
     let mut tables = Vec::new();

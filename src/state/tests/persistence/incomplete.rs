@@ -3,6 +3,7 @@
 use std::ops::Bound;
 
 use crate::tests::support::{Store, put};
+use crate::{StateError, StateMetadata, build};
 use etcd_base::types::revision::Revision;
 use etcd_proto::etcdserverpb::PutRequest;
 use etcd_storage::engine::{Engine, Space};
@@ -40,6 +41,32 @@ fn compacted_revisions_are_not_missed() {
     store.compact(13);
     let lost = Revision::new(5, 0).to_bytes();
     assert!(store.changed(|engine| delete(engine, Space::Records, &lost)).is_ok());
+}
+
+#[test]
+fn a_compacted_record_that_is_still_there_is_noticed() {
+    let mut store = store();
+    let key = Revision::new(5, 0).to_bytes();
+    let record = store.machine.engine.get(Space::Records, &key).unwrap().unwrap();
+    store.delete("k3", "");
+    let revision = store.put("last", "v");
+    store.compact(revision);
+    let revive = |engine: &Engine| {
+        let mut batch = engine.batch();
+        batch.put(Space::Records, &key, &record);
+        batch.commit().unwrap();
+    };
+    let error = store.changed(revive).unwrap_err().to_string();
+    assert!(error.contains("the records take "), "{error}");
+}
+
+#[test]
+fn the_record_of_a_revision_bump_is_not_one_too_many() {
+    let bump = |engine: &Engine| {
+        let metadata = StateMetadata { applied: 1, swept: -1, bump: 100, ..Default::default() };
+        build::<StateError>(engine, std::iter::empty(), &metadata).unwrap();
+    };
+    Store::new().changed(bump).unwrap();
 }
 
 #[test]
