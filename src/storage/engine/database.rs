@@ -1,7 +1,7 @@
 //! An open fjall database. The [`Engine`](super::Engine) replaces it after the disk was full.
 
 use std::collections::HashSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use fjall::{AbstractTree, CompressionType, Keyspace};
@@ -110,4 +110,19 @@ pub(super) fn check_cut(cut: &Cut, newest: Option<u64>) -> Result<(), StorageErr
         }),
         _ => Ok(()),
     }
+}
+
+/// Refuses a newest journal whose `last` batch is older than the `newest` one in a table, as in a
+/// copy that has read the journal first. Keyspaces that were not flushed lack the batches between.
+pub(super) fn check_last_batch(
+    journal: PathBuf,
+    last: u64,
+    newest: Option<u64>,
+) -> Result<(), StorageError> {
+    let Some(newest) = newest.filter(|newest| *newest > last) else { return Ok(()) };
+    let why = format!(
+        "the journal ends with write batch {last}, although batches up to {newest} had been \
+         synced to disk"
+    );
+    Err(StorageError::Damaged { path: journal, why })
 }

@@ -17,6 +17,7 @@ use super::damage::DamageRecord;
 use super::disk_space::Space as DiskSpace;
 use super::encryption::Cipher;
 use super::error::StorageError;
+use super::fjall_workarounds::journal::Tail;
 use super::fjall_workarounds::journal_repair;
 use super::fjall_workarounds::memtable_release::Memtables;
 pub use super::fjall_workarounds::pending_writes::Staged;
@@ -26,7 +27,7 @@ use super::fjall_workarounds::writeback::Writeback;
 use super::gradual_removal;
 pub use super::keyspace::{RECORDS_BLOCK, Space};
 pub(super) use database::Database;
-use database::check_cut;
+use database::{check_cut, check_last_batch};
 use etcd_base::failpoint::{self, Point, scaled};
 use etcd_base::memory::shares;
 use etcd_base::types::opaque::Opaque;
@@ -94,7 +95,7 @@ impl Engine {
     /// journals are flushed.
     pub fn open(dir: &Path, options: &Options) -> Result<Self, StorageError> {
         verify::manifests(dir)?;
-        let cut = journal_repair::repair(dir)?;
+        let Tail { last, cut } = journal_repair::repair(dir)?;
         // Read first, because fjall begins to flush as soon as it is open.
         let listed = verify::listed_tables(&dir.join(database::RECORDS)).unwrap_or_default();
         let database = Database::open(dir, options)?;
@@ -104,6 +105,9 @@ impl Engine {
             // batch that journal repair cut off, the repair removed damage, not a torn write.
             check_cut(&cut, database.newest_in_tables())?;
             journal_repair::clear_cut(dir)?;
+        }
+        if let Some((journal, last)) = last {
+            check_last_batch(journal, last, database.newest_in_tables())?;
         }
         let tables = database.space(Space::Records).path().join("tables");
         let inner = Inner {

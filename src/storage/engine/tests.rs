@@ -214,6 +214,29 @@ fn a_killed_database_is_whole_and_writable() {
     fill(&engine, &["more"]);
 }
 
+/// A copy of a running member can read the journal before a flush, and the tables after it.
+#[test]
+fn tables_that_are_ahead_of_the_journal_are_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path());
+    fill(&engine, &["a"]);
+    drop(engine);
+    let engine = open(dir.path());
+    let (_, path) = journal::list(dir.path()).unwrap().pop().unwrap();
+    let earlier = std::fs::read(&path).unwrap();
+    let mut batch = engine.batch();
+    batch.put(Space::Auth, b"user", b"only in the journal");
+    batch.put(Space::Meta, b"progress", b"also in a table");
+    batch.commit().unwrap();
+    engine.merge(Space::Meta).unwrap();
+    drop(engine);
+    std::fs::write(&path, earlier).unwrap();
+    for _ in 0..2 {
+        let error = Engine::open(dir.path(), &Options::default()).map(drop).unwrap_err();
+        assert!(matches!(&error, StorageError::Damaged { path: at, .. } if *at == path), "{error}");
+    }
+}
+
 fn random_key(rng: &mut Rng) -> [u8; 1] {
     [rng.u8(b'a'..b'u')]
 }

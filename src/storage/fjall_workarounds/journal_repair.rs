@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use super::journal::{self, Cut};
+use super::journal::{self, Cut, Tail};
 use crate::error::StorageError;
 use crate::format::{sync_dir, write_atomically};
 
@@ -25,9 +25,9 @@ pub(crate) fn mark_unsynced(dir: &Path) {
     }
 }
 
-/// Validates the journals in `dir` and cuts a torn end off the newest. Returns the cut, also one
-/// from an earlier start, until [`clear_cut`] is called.
-pub(crate) fn repair(dir: &Path) -> Result<Option<Cut>, StorageError> {
+/// Validates the journals in `dir` and cuts a torn end off the newest. The result has the cut, also
+/// one from an earlier start, until [`clear_cut`] is called.
+pub(crate) fn repair(dir: &Path) -> Result<Tail, StorageError> {
     let marker = dir.join(UNSYNCED);
     if marker.exists() {
         for (_, path) in journal::list(dir)? {
@@ -35,14 +35,15 @@ pub(crate) fn repair(dir: &Path) -> Result<Option<Cut>, StorageError> {
         }
         fs::remove_file(&marker).map_err(StorageError::io("remove", &marker))?;
     }
-    match journal::unfinished(dir)? {
+    let mut tail = journal::tail(dir)?;
+    match &tail.cut {
         Some(cut) => {
             write_atomically(&dir.join(CUT), cut.note().as_bytes())?;
             cut.truncate()?;
-            Ok(Some(cut))
         }
-        None => read_cut(dir),
+        None => tail.cut = read_cut(dir)?,
     }
+    Ok(tail)
 }
 
 /// Removes the marker file of a journal truncation once that is verified. fjall may then reuse the
@@ -118,7 +119,7 @@ mod tests {
         let is_written = || {
             let file = File::options().write(true).open(&path).unwrap();
             file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
-            assert_eq!(repair(dir.path()).unwrap(), None);
+            assert_eq!(repair(dir.path()).unwrap().cut, None);
             assert!(fs::read(&path).unwrap() == contents);
             file.metadata().unwrap().modified().unwrap() != SystemTime::UNIX_EPOCH
         };
@@ -156,9 +157,9 @@ mod tests {
         let whole = fs::read(&path).unwrap();
         let end = whole.iter().rposition(|byte| *byte != 0).unwrap();
         File::options().write(true).open(&path).unwrap().set_len(end as u64).unwrap();
-        let cut = repair(dir.path()).unwrap().unwrap();
-        assert_eq!(repair(dir.path()).unwrap(), Some(cut), "nobody has judged it yet");
+        let cut = repair(dir.path()).unwrap().cut.unwrap();
+        assert_eq!(repair(dir.path()).unwrap().cut, Some(cut), "nobody has judged it yet");
         drop(Engine::open(dir.path(), &Options::default()).unwrap());
-        assert_eq!(repair(dir.path()).unwrap(), None);
+        assert_eq!(repair(dir.path()).unwrap().cut, None);
     }
 }

@@ -93,12 +93,20 @@ impl Cut {
     }
 }
 
-/// Validates the journals in `dir`, and returns the torn end of the newest one, if any.
-pub(crate) fn unfinished(dir: &Path) -> Result<Option<Cut>, StorageError> {
-    unfinished_among(dir, list(dir)?)
+/// How the newest journal ends.
+#[derive(Debug, Default)]
+pub(crate) struct Tail {
+    /// Its path and the sequence number of its last intact batch, if it has one.
+    pub(crate) last: Option<(PathBuf, u64)>,
+    pub(crate) cut: Option<Cut>,
 }
 
-/// Finds the torn end of the fjall journals, like [`unfinished`], after a failed write closed the
+/// Validates the journals in `dir`.
+pub(crate) fn tail(dir: &Path) -> Result<Tail, StorageError> {
+    tail_among(dir, list(dir)?)
+}
+
+/// Finds the torn end of the fjall journals, like [`tail`], after a failed write closed the
 /// database. fjall may have created another, still empty journal after the failed batch.
 pub(crate) fn failed_batch(dir: &Path) -> Result<Option<Cut>, StorageError> {
     let mut journals = list(dir)?;
@@ -108,13 +116,10 @@ pub(crate) fn failed_batch(dir: &Path) -> Result<Option<Cut>, StorageError> {
             journals.pop();
         }
     }
-    unfinished_among(dir, journals)
+    Ok(tail_among(dir, journals)?.cut)
 }
 
-fn unfinished_among(
-    dir: &Path,
-    mut journals: Vec<(u64, PathBuf)>,
-) -> Result<Option<Cut>, StorageError> {
+fn tail_among(dir: &Path, mut journals: Vec<(u64, PathBuf)>) -> Result<Tail, StorageError> {
     let Some((_, newest)) = journals.pop() else { return missing(dir) };
     let mut last = None;
     for (_, path) in journals {
@@ -130,25 +135,26 @@ fn unfinished_among(
         tracing::debug!(journal = %newest.display(), offset = end.offset, why, "a batch is incomplete");
         Cut { path: newest.clone(), offset: end.offset, seqno: end.seqno }
     };
-    Ok(end.problem.map(cut))
+    let cut = end.problem.map(cut);
+    Ok(Tail { last: end.last.filter(|_| end.offset > 0).map(|last| (newest, last)), cut })
 }
 
 /// Cuts off the torn end of the newest journal, if any.
 #[cfg(any(test, feature = "testing"))]
 pub(crate) fn repair(dir: &Path) -> Result<Option<Cut>, StorageError> {
-    let cut = unfinished(dir)?;
+    let cut = tail(dir)?.cut;
     cut.as_ref().map_or(Ok(()), Cut::truncate)?;
     Ok(cut)
 }
 
 /// Fails if a database exists but has no journal. fjall would restart its sequence numbers at zero,
 /// below those in its tables.
-fn missing(dir: &Path) -> Result<Option<Cut>, StorageError> {
+fn missing(dir: &Path) -> Result<Tail, StorageError> {
     if dir.join(MARKER).exists() {
         let why = "the directory holds a state database without its journal".to_owned();
         return Err(StorageError::Damaged { path: dir.to_path_buf(), why });
     }
-    Ok(None)
+    Ok(Tail::default())
 }
 
 /// Scans a journal; `last` is the highest sequence number in older journals.
