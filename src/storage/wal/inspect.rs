@@ -75,7 +75,8 @@ impl Inspection {
 
 /// The segments in `dir` that follow a segment which is intact, but ends before they begin. That is
 /// an older copy of the segment if its file was replaced or `may_end` accepts the index of its last
-/// entry, and otherwise damage.
+/// entry, and otherwise damage. A `chown` changes a file's times too, so they do not count if the
+/// log is whole without the segment.
 ///
 /// `may_end` gets a range of indexes, so that only the segments in question are read.
 pub(crate) fn after_break(
@@ -83,6 +84,8 @@ pub(crate) fn after_break(
     may_end: impl Fn(RangeInclusive<u64>) -> bool,
 ) -> Result<Vec<PathBuf>, WalError> {
     let last = |marks: &Marks| marks.extent.live().end.saturating_sub(1);
+    let options = WalOptions { fsync: false, ..WalOptions::default() };
+    let is_whole = || recover::recover(&DryRun, dir, &options).is_ok();
     let used = recover::used(&DryRun, dir)?;
     for ((segment, header), (next, next_header)) in used.iter().zip(used.iter().skip(1)) {
         let is_replaced = is_replaced(dir, segment, next);
@@ -96,7 +99,7 @@ pub(crate) fn after_break(
         if replay.seq != next_header.first_seq
             && window.used_end(end.offset)? == end.offset
             && replay.seq > header.first_seq
-            && (is_replaced || may_end(last(&replay.marks)..=last(&replay.marks)))
+            && (may_end(last(&replay.marks)..=last(&replay.marks)) || is_replaced && !is_whole())
         {
             let mut later = DryRun.list(dir).map_err(WalError::io("list", dir))?;
             later.retain(|path| path.extension() == next.path.extension() && *path >= next.path);

@@ -87,7 +87,21 @@ struct Found {
 
 impl Found {
     fn with_header(&self) -> Option<(Arc<Segment>, Header)> {
+        self.check_size().ok()?;
         Some((Arc::clone(&self.segment), self.header.clone().ok()?))
+    }
+
+    fn check_size(&self) -> Result<(), WalError> {
+        let size = self.segment.size;
+        let (offset, why) = match &self.header {
+            _ if size < BLOCK as u64 => (size, "shorter than its first block".to_owned()),
+            Ok(header) if header.size != size => {
+                (size.min(header.size), format!("but was created with {} bytes", header.size))
+            }
+            _ => return Ok(()),
+        };
+        let why = format!("the segment is {size} bytes long, {why}");
+        Err(WalError::Damaged { segment: self.segment.path.clone(), offset, why })
     }
 }
 
@@ -103,27 +117,29 @@ pub(crate) fn recover(
     }
     let begun = used.iter().rposition(|found| found.header.is_ok()).map_or(0, |last| last + 1);
     let unused = used.split_off(begun);
+    unused.iter().try_for_each(Found::check_size)?;
     let Some(newest) = used.last().map(|found| Arc::clone(&found.segment)) else {
         return Err(unused.first().map_or_else(|| missing(dir, 1, "there is none"), no_header));
     };
     check_unused(dir, newest.id, &unused)?;
-    let usable = without_leftovers(&used);
-    let (replay, end) = replay(dir, usable)?;
+    let Replayed { replay, end, usable, skipped } = replay(dir, without_leftovers(&used))?;
     let torn_spare = first_spare(unused.first(), replay.seq)?;
     let durable = replay.durable.max(torn_spare.map_or(0, |spare| spare.durable));
     let mut window = Window::new(&newest);
     let torn_end = classify_tail(&newest, &mut window, &end, replay.seq, durable)?;
     if let Some(index) = replay.map.first_absent(replay.marks.extent.live()) {
         let id = replay.map.oldest().map_or(1, |oldest| oldest.id.saturating_sub(1));
-        return Err(missing(dir, id, &format!("that segment holds entry {index}")));
-    }
-    for leftover in used.iter().take(used.len() - usable.len()) {
-        remove(disk, &leftover.segment.path)?;
+        let why = format!("that segment holds entry {index}");
+        return Err(skipped.unwrap_or_else(|| missing(dir, id, &why)));
     }
     if options.fsync {
         rewrite(&newest, replay.doubtful_from().unwrap_or(end.offset), end.offset)?;
     }
     failpoint::hit(Point::RecoveryRewritten);
+    // Only now is the purge that made them obsolete certain to be on disk.
+    for leftover in used.iter().take(used.len() - usable.len()) {
+        remove(disk, &leftover.segment.path)?;
+    }
     erase(&newest, end.offset, torn_end)?;
     failpoint::hit(Point::RecoveryErased);
     let mut torn_header = None;
@@ -194,14 +210,10 @@ fn inspect(disk: &dyn Disk, path: PathBuf, id: u64) -> Result<Found, WalError> {
     let file = disk.open(&path).map_err(WalError::io("open", &path))?;
     let size = file.size().map_err(WalError::io("inspect", &path))?;
     let damaged = |offset, why| Err(WalError::Damaged { segment: path.clone(), offset, why });
-    if size < BLOCK as u64 {
-        return damaged(
-            size,
-            format!("the segment is {size} bytes long, shorter than its first block"),
-        );
-    }
     let mut block = vec![0; BLOCK];
-    file.read(&mut block, 0).map_err(WalError::io("read", &path))?;
+    if size >= BLOCK as u64 {
+        file.read(&mut block, 0).map_err(WalError::io("read", &path))?;
+    }
     let header = Header::decode(&block);
     match &header {
         Ok(header) if header.id != id => {
@@ -213,13 +225,6 @@ fn inspect(disk: &dyn Disk, path: PathBuf, id: u64) -> Result<Found, WalError> {
                     header.id
                 ),
             );
-        }
-        Ok(header) if header.size != size => {
-            let why = format!(
-                "the segment is {size} bytes long, but was created with {} bytes",
-                header.size
-            );
-            return damaged(size.min(header.size), why);
         }
         Err(HeaderError::Version(version)) => {
             return damaged(
@@ -264,12 +269,40 @@ fn without_leftovers(used: &[Found]) -> &[Found] {
     used.get(gap.unwrap_or(0)..).unwrap_or_default()
 }
 
-/// Reads the frames of all segments. Returns the resulting state, and where the newest segment's
-/// frames end.
-fn replay(dir: &Path, used: &[Found]) -> Result<(Replay, End), WalError> {
+/// The result of reading the segments that follow the last damaged one.
+struct Replayed<'a> {
+    replay: Replay,
+    /// Where the newest segment's frames end.
+    end: End,
+    usable: &'a [Found],
+    /// The first damage before `usable`. It counts only if an entry is missing.
+    skipped: Option<WalError>,
+}
+
+/// Reads the frames of all segments, and starts over after one that is damaged: its entries may all
+/// be purged. A copy in two passes has such segments, as the first pass has read them.
+fn replay<'a>(dir: &Path, mut usable: &'a [Found]) -> Result<Replayed<'a>, WalError> {
+    let mut skipped = None;
+    loop {
+        let error = match replay_all(dir, usable) {
+            Ok((replay, end)) => return Ok(Replayed { replay, end, usable, skipped }),
+            Err(error) => error,
+        };
+        let WalError::Damaged { segment, .. } = &error else { return Err(error) };
+        let later = usable.rsplit(|found| found.segment.path == *segment).next();
+        match later.filter(|later| (1..usable.len()).contains(&later.len())) {
+            Some(later) => usable = later,
+            None => return Err(error),
+        }
+        skipped.get_or_insert(error);
+    }
+}
+
+fn replay_all(dir: &Path, used: &[Found]) -> Result<(Replay, End), WalError> {
     let mut begun: Option<(Replay, End)> = None;
     for found in used {
         let segment = &found.segment;
+        found.check_size()?;
         let header = found.header.as_ref().map_err(|_| no_header(found))?;
         let mut replay = match begun.take() {
             None => Replay::new(header.marks.clone(), header.first_seq),

@@ -15,7 +15,7 @@ use crate::wal::frame;
 use crate::wal::frame::Head;
 use crate::wal::header::{BLOCK, Header};
 use crate::wal::recover::{Opened, recover};
-use crate::wal::{Frame, LogPos, WalError, WalOptions, read};
+use crate::wal::{Frame, LogPos, WalError, WalOptions, after_break, read};
 
 fn put(image: &Image, dir: &Path) {
     let present = take(dir);
@@ -239,6 +239,73 @@ fn leftovers_of_an_interrupted_removal_are_harmless() {
     assert!(image.insert(name.clone(), bytes.clone()).is_none(), "the oldest is gone by now");
     assert_eq!(read_back(&image, dir.path()).unwrap(), expected);
     assert!(!dir.path().join(name).exists());
+}
+
+/// A WAL before and after a purge that removes the segment `name`, but not its successor.
+struct Purge {
+    before: Image,
+    after: Image,
+    name: String,
+    /// The segment when it had only its first frame.
+    unfinished: Vec<u8>,
+}
+
+fn purge_of_a_segment() -> Purge {
+    let dir = tempfile::tempdir().unwrap();
+    let (wal, _) = open(dir.path());
+    for index in (0..60).step_by(2) {
+        append(&wal, vec![entry(index, 1, 400), entry(index + 1, 1, 400)]).unwrap();
+    }
+    let before = take(dir.path());
+    let [name, next] = used_files(&before)[1..3].to_vec().try_into().unwrap();
+    let header = Header::decode(&before[&next][..BLOCK]).unwrap();
+    purge(&wal, pos(header.marks.extent.live().end - 1, 1)).unwrap();
+    wal.close().unwrap();
+    let after = take(dir.path());
+    assert_eq!(after.keys().next(), Some(&next));
+    let mut unfinished = before[&name].clone();
+    let first = Head::decode(&unfinished[BLOCK..]).unwrap();
+    unfinished[BLOCK + usize::try_from(first.size()).unwrap()..].fill(0);
+    assert_ne!(unfinished, before[&name]);
+    Purge { before, after, name, unfinished }
+}
+
+/// Two passes of `rsync` without `--delete` leave the segments that were purged between them, as
+/// the first pass has read them: unfinished, still unused, or shrinking.
+#[test]
+fn earlier_copies_of_purged_segments_are_harmless_and_of_others_refused() {
+    let Purge { before, after, name, unfinished } = purge_of_a_segment();
+    let dir = tempfile::tempdir().unwrap();
+    let expected = read_back(&after, dir.path()).unwrap();
+    let size = unfinished.len();
+    for earlier in [unfinished, vec![0; size], before[&name][..size / 2].to_vec(), Vec::new()] {
+        let mut image = before.clone();
+        image.insert(name.clone(), earlier);
+        let error = read_back(&image, dir.path()).unwrap_err();
+        assert_eq!(segment_of(&error), Some(dir.path().join(&name)), "{error}");
+        image.extend(after.clone());
+        assert_eq!(read_back(&image, dir.path()).unwrap(), expected);
+        assert!(take(dir.path()) == after);
+    }
+}
+
+#[test]
+fn a_segment_that_was_changed_last_shows_an_unpacked_copy_only_until_it_is_purged() {
+    let Purge { before, after, name, unfinished } = purge_of_a_segment();
+    for (image, is_unpacked) in [(before, true), (after, false)] {
+        let dir = tempfile::tempdir().unwrap();
+        put(&image, dir.path());
+        let changed = |name: &str| dir.path().join(name).metadata().unwrap().modified().unwrap();
+        let newest = image.keys().map(|name| changed(name)).max().unwrap();
+        // The times of files advance in steps of milliseconds.
+        loop {
+            std::fs::write(dir.path().join(&name), &unfinished).unwrap();
+            if changed(&name) > newest {
+                break;
+            }
+        }
+        assert_eq!(!after_break(dir.path(), |_| false).unwrap().is_empty(), is_unpacked);
+    }
 }
 
 /// A WAL's files after a power cut in which only some sectors of the last write reached the disk.
