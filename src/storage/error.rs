@@ -138,8 +138,11 @@ pub enum StorageError {
         listed(files)
     )]
     LeftOver { files: Vec<PathBuf>, command: String },
-    #[error("{} is not part of the state database: move the directory away", path.display())]
-    Stray { path: PathBuf },
+    #[error(
+        "{} is not part of the state database, and etcd cannot move it ({source}): move it away",
+        path.display()
+    )]
+    Stray { path: PathBuf, source: io::Error },
     #[error(
         "cannot {what} {}: {source}; let this process's user write there, or name another directory \
          with --{flag}", path.display()

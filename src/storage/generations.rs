@@ -17,6 +17,7 @@ use tracing::warn;
 use super::datadir::{create_private, list};
 use super::disk_space;
 use super::error::StorageError;
+use super::fjall_workarounds::foreign::{self, is_number};
 use super::format;
 use etcd_base::files;
 
@@ -60,6 +61,7 @@ impl Generations {
     ) -> Result<Self, StorageError> {
         let valid = valid(&states.join(CURRENT), must_exist)?;
         for other in others(states, valid)? {
+            foreign::rescue(&other)?;
             fs::remove_dir_all(&other).map_err(StorageError::io("remove", &other))?;
         }
         let marker = states.join(CHANGING_KEY);
@@ -73,7 +75,7 @@ impl Generations {
             let name = entry.file_name().and_then(|name| name.to_str()).unwrap_or_default();
             let increment = name.strip_prefix(&kept).and_then(|rest| rest.strip_prefix('.'));
             let is_kept = name == kept || increment.is_some_and(|n| n.parse::<u64>().is_ok());
-            if name.starts_with(CHECKPOINT) && !is_kept && name != UNSTARTED {
+            if is_checkpoint(name) && !is_kept && !entry.is_dir() {
                 fs::remove_file(&entry).map_err(StorageError::io("remove", &entry))?;
             }
         }
@@ -199,11 +201,22 @@ fn checkpoint(number: u64) -> String {
     format!("{CHECKPOINT}-{number}")
 }
 
+/// Whether `name` is that of an index checkpoint or an increment of any database, finished or not.
+fn is_checkpoint(name: &str) -> bool {
+    let numbers = name.strip_suffix(".tmp").unwrap_or(name).strip_prefix(CHECKPOINT);
+    numbers.is_some_and(|numbers| {
+        numbers.is_empty()
+            || numbers.strip_prefix('-').is_some_and(|it| it.split('.').all(is_number))
+    })
+}
+
 /// The state directories in `states` other than that with the number `valid`.
 fn others(states: &Path, valid: u64) -> Result<Vec<PathBuf>, StorageError> {
-    let number = |entry: &Path| entry.file_name()?.to_str()?.parse::<u64>().ok();
+    let is_other = |name: &str| is_number(name) && name != valid.to_string();
     let mut entries = list(states)?;
-    entries.retain(|entry| number(entry).is_some_and(|number| number != valid));
+    entries.retain(|entry| {
+        entry.file_name().and_then(|name| name.to_str()).is_some_and(is_other) && entry.is_dir()
+    });
     Ok(entries)
 }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::headers::{self, headless};
 use super::layout::{Layout, is_within};
-use super::{StorageError, claim_wal, clear_log, holds_files, is_ignored, list};
+use super::{StorageError, claim_wal, clear_log, holds_files, is_ignored, is_litter, list};
 use crate::file_ops::remove;
 use crate::format::{self, Phase};
 use crate::wal;
@@ -68,7 +68,7 @@ pub(super) fn check_is_unused(layout: &Layout) -> Result<(), StorageError> {
 /// mount point.
 fn clear_folder(folder: &Path, wal: &Path) -> Result<(), StorageError> {
     for path in list(folder)? {
-        if is_ignored(&path) || is_within(wal, &path) {
+        if is_ignored(&path) || is_litter(&path) || is_within(wal, &path) {
             continue;
         }
         remove(&path)?;

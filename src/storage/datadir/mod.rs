@@ -55,6 +55,7 @@ use log_owner::{STORE, STORE_UNFINISHED};
 pub use owner::{as_owner, pinned, pinned_target};
 pub use read_only::{StoppedMember, StoreFiles};
 pub use recovery_dir::RecoveryDir;
+pub(super) use reversion::PENDING as REVERTING_SEGMENT;
 pub use reversion::{Reversion, Reverted, Staging};
 pub use set_aside::{
     had_defaults_3_3, inherit_defaults_3_3, replace_store, set_aside, set_aside_under_other_keys,
@@ -435,9 +436,9 @@ pub fn is_empty(folder: &Path) -> Result<bool, StorageError> {
     Ok(list(folder)?.iter().all(|path| is_ignored(path)))
 }
 
-/// Whether a directory holds a file other than the `IGNORED` ones, at any depth.
+/// Whether a directory holds a file other than the `IGNORED` ones and litter, at any depth.
 pub fn holds_files(folder: &Path) -> Result<bool, StorageError> {
-    for path in list(folder)?.iter().filter(|path| !is_ignored(path)) {
+    for path in list(folder)?.iter().filter(|path| !is_ignored(path) && !is_litter(path)) {
         if !path.is_dir() || holds_files(path)? {
             return Ok(true);
         }
@@ -447,6 +448,20 @@ pub fn holds_files(folder: &Path) -> Result<bool, StorageError> {
 
 pub fn is_ignored(path: &Path) -> bool {
     IGNORED.iter().any(|name| path.ends_with(name))
+}
+
+/// Whether a file system or a file manager has created `path` by itself.
+fn is_litter(path: &Path) -> bool {
+    is_deleted(path) || has_prefix(path, "._") || path.ends_with(".DS_Store")
+}
+
+/// Whether `path` is the name that NFS or FUSE gives a file that was deleted while it was open.
+pub(super) fn is_deleted(path: &Path) -> bool {
+    has_prefix(path, ".nfs") || has_prefix(path, ".fuse_hidden")
+}
+
+pub(super) fn has_prefix(path: &Path, prefix: &str) -> bool {
+    path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(prefix.as_bytes()))
 }
 
 /// The paths in a directory; empty if it does not exist.

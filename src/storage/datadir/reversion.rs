@@ -20,7 +20,7 @@ use etcd_base::files;
 
 /// The names of the Go etcd's WAL segment while it is written, while the files move, and at the end.
 const STAGED: &str = "reverting.tmp";
-const PENDING: &str = "reverting.wal";
+pub(crate) const PENDING: &str = "reverting.wal";
 const SEGMENT: &str = "0000000000000000-0000000000000000.wal";
 /// The directory in `member` that holds all other staged files.
 const STAGING: &str = "reverting";

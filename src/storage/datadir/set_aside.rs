@@ -100,7 +100,7 @@ pub fn set_aside_under_other_keys(
         files.master_key_id() == Some(master_key_id) && !files.is_changing_key()
     };
     let mut stores = list(&root.join(SET_ASIDE))?;
-    stores.retain(|store| !StoreFiles::read(store, None).is_ok_and(is_under));
+    stores.retain(|store| store.is_dir() && !StoreFiles::read(store, None).is_ok_and(is_under));
     stores.sort();
     Ok(stores)
 }
@@ -122,7 +122,8 @@ pub fn inherit_defaults_3_3(root: &Path, cluster_has: bool) -> bool {
 
 /// Whether the store that was set aside last in `root` has [`DEFAULTS_3_3`].
 pub fn had_defaults_3_3(root: &Path) -> bool {
-    let last = list(&root.join(SET_ASIDE)).unwrap_or_default().into_iter().max();
+    let stores = list(&root.join(SET_ASIDE)).unwrap_or_default();
+    let last = stores.into_iter().filter(|store| store.is_dir()).max();
     last.is_some_and(|store| defaults_3_3(&store).exists())
 }
 

@@ -1,10 +1,13 @@
 //! Tests of opening, locking and refusing data directories.
 
+use std::ffi::OsStr;
 use std::fs;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use super::{DataDir, StorageError};
+use super::{DataDir, MEMBER, StorageError, list};
+use crate::engine::{self, Engine, Space};
 
 fn open(root: &Path) -> Result<DataDir, StorageError> {
     DataDir::open(root, None)
@@ -148,4 +151,104 @@ fn other_versions_and_damage_are_refused() {
         fs::write(&header, &text[..at]).unwrap();
         assert!(open(root.path()).is_err(), "cut at {at}");
     }
+}
+
+/// What file systems, editors, copying tools and people leave in a directory.
+const FOREIGN: [&[u8]; 13] = [
+    b".nfs000000000012d68700000001",
+    b".fuse_hidden0000001a00000002",
+    b".DS_Store",
+    b"._0.jnl",
+    b"0.JNL",
+    b".1.Xq3zPa",
+    b"v1~",
+    b"01",
+    b"checkpoint-1.bak",
+    b"caf\xe9",
+    b"lost+found/1",
+    b"checkpoint.old/notes",
+    b"7.jnl/notes",
+];
+
+/// `dir` and everything below it.
+fn tree(dir: &Path) -> Vec<PathBuf> {
+    let below = if dir.is_dir() { list(dir).unwrap() } else { Vec::new() };
+    below.iter().flat_map(|path| tree(path)).chain([dir.to_path_buf()]).collect()
+}
+
+/// A started member with one key in a table, and the [`FOREIGN`] files in each of its directories.
+/// Returns how many there are, without the remains of deleted files.
+fn littered(root: &Path) -> usize {
+    let mut dir = DataDir::open(root, None).unwrap();
+    dir.mark_started(b"me").unwrap();
+    let engine = Engine::open(&dir.state(), &engine::Options::default()).unwrap();
+    let mut batch = engine.batch();
+    batch.put(Space::Records, b"k", b"v");
+    batch.commit().unwrap();
+    engine.flush().unwrap();
+    drop(engine);
+    for folder in tree(root).iter().filter(|path| path.is_dir()) {
+        for name in FOREIGN {
+            let path = folder.join(OsStr::from_bytes(name));
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            let is_remains = name.starts_with(b".nfs") || name.starts_with(b".fuse");
+            fs::write(path, if is_remains { "deleted" } else { "theirs" }).unwrap();
+        }
+    }
+    theirs(root)
+}
+
+fn theirs(root: &Path) -> usize {
+    let is_theirs = |path: &&PathBuf| {
+        path.metadata().unwrap().len() == 6 && fs::read(path).is_ok_and(|it| it == b"theirs")
+    };
+    tree(root).iter().filter(is_theirs).count()
+}
+
+#[test]
+fn foreign_files_are_no_damage_and_are_kept() {
+    let root = tempfile::tempdir().unwrap();
+    let count = littered(root.path());
+    for _ in 0..2 {
+        let dir = DataDir::open(root.path(), None).unwrap();
+        dir.check_for_leftovers().unwrap();
+        let engine = Engine::open(&dir.state(), &engine::Options::default()).unwrap();
+        assert_eq!(engine.get(Space::Records, b"k").unwrap().unwrap(), "v");
+        fs::create_dir_all(dir.state().join("keyspaces/@eaDir")).unwrap();
+        engine.verify_manifests().unwrap();
+        drop(engine);
+        assert_eq!(theirs(root.path()), count);
+    }
+}
+
+#[test]
+fn foreign_files_outlast_the_database_that_they_are_in() {
+    for is_removed_at_once in [true, false] {
+        let root = tempfile::tempdir().unwrap();
+        let count = littered(root.path());
+        let dir = DataDir::open(root.path(), None).unwrap();
+        let old = dir.state();
+        dir.generations().begin().unwrap().make_valid().unwrap();
+        if is_removed_at_once {
+            Engine::open(&old, &engine::Options::default()).unwrap().remove();
+        } else {
+            drop(dir);
+            DataDir::open(root.path(), None).unwrap();
+        }
+        assert!(!old.exists());
+        assert_eq!(theirs(root.path()), count);
+    }
+}
+
+#[test]
+fn what_a_file_system_leaves_in_an_emptied_member_is_no_data() {
+    let root = tempfile::tempdir().unwrap();
+    let files = ["state/.nfs0001", "snap/.DS_Store", "wal/.fuse_hidden0001", "._wal"];
+    let files = files.map(|name| root.path().join(MEMBER).join(name));
+    for path in &files {
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, "x").unwrap();
+    }
+    assert_eq!(DataDir::open(root.path(), None).unwrap().identity(), None);
+    assert!(files.iter().all(|path| path.exists()));
 }

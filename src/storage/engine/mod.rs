@@ -17,6 +17,7 @@ use super::damage::DamageRecord;
 use super::disk_space::Space as DiskSpace;
 use super::encryption::Cipher;
 use super::error::StorageError;
+use super::fjall_workarounds::foreign;
 use super::fjall_workarounds::journal::Tail;
 use super::fjall_workarounds::journal_repair;
 use super::fjall_workarounds::memtable_release::Memtables;
@@ -94,6 +95,7 @@ impl Engine {
     /// Opens or creates the database in `dir`, and waits until memtables recovered from the
     /// journals are flushed.
     pub fn open(dir: &Path, options: &Options) -> Result<Self, StorageError> {
+        foreign::clear_way(dir)?;
         verify::manifests(dir)?;
         let Tail { last, cut } = journal_repair::repair(dir)?;
         // Read first, because fjall begins to flush as soon as it is open.
@@ -306,7 +308,9 @@ impl Engine {
         }
         let dir = self.inner.dir.clone();
         drop(self);
-        if let Err(error) = gradual_removal::remove_folder(&dir) {
+        let remove =
+            || gradual_removal::remove_folder(&dir).map_err(StorageError::io("remove", &dir));
+        if let Err(error) = foreign::rescue(&dir).and_then(|()| remove()) {
             tracing::warn!(dir = %dir.display(), %error, "cannot remove a replaced state database");
         }
     }

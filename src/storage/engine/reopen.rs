@@ -14,7 +14,7 @@ use parking_lot::RwLockWriteGuard;
 use super::database::{Database, check_cut};
 use super::{Engine, Inner, StorageError};
 use crate::disk_space::FreeSpace;
-use crate::fjall_workarounds::{journal, write_stall};
+use crate::fjall_workarounds::{foreign, journal, write_stall};
 use crate::keyspace::Space;
 use etcd_base::telemetry::engine_errors::EngineErrors;
 
@@ -117,6 +117,7 @@ impl Engine {
         if EngineErrors::now().other != before.other {
             return Err(self.closed());
         }
+        foreign::clear_way(dir)?;
         if let Some(cut) = journal::failed_batch(dir)? {
             check_cut(&cut, newest)?;
             cut.truncate()?;

@@ -11,10 +11,10 @@ use crate::format::{sync_dir, write_atomically};
 
 /// Marker file created after a failed write or fsync. Linux marks the affected pages clean, so
 /// another fsync would not write them; the next start rewrites the journals instead.
-const UNSYNCED: &str = "unsynced";
+pub(super) const UNSYNCED: &str = "unsynced";
 /// Marker file that records a journal cut until it is verified to have been a torn write. Without
 /// it the next start would see an intact journal and miss the damage.
-const CUT: &str = "cut";
+pub(super) const CUT: &str = "cut";
 const STEP: usize = 1 << 20;
 
 /// Tries to create the marker file that says fjall's journal writes may not have reached the disk.

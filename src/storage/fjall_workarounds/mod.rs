@@ -7,6 +7,7 @@
 //! | `journal_repair` | trusts a journal after a failed fsync | foreign files in its directory are ignored |
 //! | `table_archive` | allocates before it verifies a section list | the `sfa` trailer, the manifest's `tables` section, a table's `meta` section |
 //! | `verify` | does not verify manifests, names no damaged file | `keyspaces/N/{current,vN,tables}`, error variants |
+//! | `foreign` | fails on unexpected names, or deletes the files | the names of its files, and which others it ignores |
 //! | `write_stall` | can stall a commit for ever | its limits of 4 sealed memtables and 30 runs |
 //! | `pending_writes` | syncs under the locks that commits need | the public API only |
 //! | `memtable_release` | frees memtables under those locks | `active_memtable` returns an `Arc` |
@@ -26,6 +27,7 @@
 //!    `format::VERSION`, and update `docs/internals/format.md`.
 //! 6. Remove each workaround that the new version makes unnecessary.
 
+pub(super) mod foreign;
 pub(super) mod journal;
 pub(super) mod journal_repair;
 pub(super) mod memtable_release;

@@ -13,6 +13,7 @@ use fjall::{AbstractTree, Keyspace};
 use rustix::fs::{Advice, fadvise};
 use xxhash_rust::xxh3::Xxh3;
 
+use super::foreign::is_number;
 use super::table_archive;
 use crate::datadir::list;
 use crate::error::StorageError;
@@ -27,12 +28,7 @@ const CHUNK_BYTES: usize = 2 << 20;
 
 /// Verifies the manifest of every keyspace in `dir`, and the section lists of its tables.
 pub(crate) fn manifests(dir: &Path) -> Result<(), StorageError> {
-    for keyspace in list(&dir.join(KEYSPACES))? {
-        // fjall panics on a non-numeric directory name, without saying which.
-        let name = keyspace.file_name().and_then(|name| name.to_str());
-        if keyspace.is_dir() && name.is_none_or(|name| name.parse::<u64>().is_err()) {
-            return Err(StorageError::Stray { path: keyspace });
-        }
+    for keyspace in keyspaces(dir)? {
         let current = keyspace.join(CURRENT);
         match fs::read(&current) {
             Ok(bytes) => manifest(&keyspace, current, &bytes)?,
@@ -48,6 +44,12 @@ pub(crate) fn manifests(dir: &Path) -> Result<(), StorageError> {
         }
     }
     Ok(())
+}
+
+fn keyspaces(dir: &Path) -> Result<Vec<PathBuf>, StorageError> {
+    let mut paths = list(&dir.join(KEYSPACES))?;
+    paths.retain(|path| path.file_name().and_then(|name| name.to_str()).is_some_and(is_number));
+    Ok(paths)
 }
 
 /// Whether a keyspace directory holds a manifest, that is, has been used.
@@ -69,7 +71,7 @@ pub(crate) fn is_put_back(dir: &Path) -> bool {
         let newest = list(keyspace).ok()?.iter().filter_map(|path| manifest_number(path)).max()?;
         Some(newest.saturating_sub(named) > 1 && manifest(keyspace, current, &bytes).is_ok())
     };
-    list(&dir.join(KEYSPACES)).unwrap_or_default().iter().any(|it| is_behind(it) == Some(true))
+    keyspaces(dir).unwrap_or_default().iter().any(|it| is_behind(it) == Some(true))
 }
 
 pub(crate) fn manifest(

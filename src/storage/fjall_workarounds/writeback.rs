@@ -29,6 +29,7 @@ use rustix::fs::{Advice, fadvise};
 use rustix::io::Errno;
 use tracing::debug;
 
+use super::foreign::is_journal_or_table;
 use crate::{format, gradual_removal};
 
 /// Unwritten bytes that trigger writeback: a few milliseconds of disk time.
@@ -112,7 +113,8 @@ fn existing_files(folders: &HashMap<i32, PathBuf>) -> Files {
     for folder in folders.values() {
         let entries = folder.read_dir().into_iter().flatten().flatten();
         let is_large = |metadata: Metadata| metadata.is_file() && metadata.len() >= STEP;
-        let large = entries.filter(|entry| entry.metadata().is_ok_and(is_large));
+        let own = entries.filter(|entry| is_journal_or_table(entry.file_name().as_bytes()));
+        let large = own.filter(|entry| entry.metadata().is_ok_and(is_large));
         files.extend(large.filter_map(|entry| {
             let file = OpenOptions::new().write(true).open(entry.path()).ok()?;
             let begun = written(&file)?;
@@ -160,7 +162,9 @@ fn follow(
             }
         } else if let Some(file) = growing.get_mut(name) {
             file.advance();
-        } else if let Ok(file) = open(folder, name) {
+        } else if is_journal_or_table(name.to_bytes())
+            && let Ok(file) = open(folder, name)
+        {
             let folder = folder.clone();
             growing.insert(name.to_owned(), Growing { folder, file, begun: 0 });
         }
@@ -247,6 +251,16 @@ mod tests {
         std::fs::remove_file(&path).unwrap();
         eventually("the file to be empty", || file.metadata().unwrap().len() == 0);
         drop(writeback);
+    }
+
+    #[test]
+    fn the_files_of_other_programs_are_not_held() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in ["1", "1.jnl", "1~", ".nfs0001"] {
+            File::create(dir.path().join(name)).unwrap().write_all(&[7; STEP as usize]).unwrap();
+        }
+        let held = existing_files(&HashMap::from([(0, dir.path().to_path_buf())]));
+        assert!(held.len() == 2 && held.contains_key(c"1") && held.contains_key(c"1.jnl"));
     }
 
     #[test]

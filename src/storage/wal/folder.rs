@@ -11,7 +11,7 @@ use super::frame::{HEAD, Head, Kind, is_zero};
 use super::header::{BLOCK, Header, Marks};
 use super::recover::{SPARE_UNDER_CONSTRUCTION, UNDER_CONSTRUCTION};
 use crate::StorageError;
-use crate::datadir::list;
+use crate::datadir::{REVERTING_SEGMENT, list};
 use etcd_base::files;
 
 /// One in this many of a segment's unused bytes stays allocated, for the entries of a start.
@@ -20,8 +20,16 @@ const KEPT_SHARE: u64 = 16;
 /// The segments in a directory; none if it does not exist.
 pub fn segments(folder: &Path) -> Result<Vec<PathBuf>, StorageError> {
     let mut paths = list(folder)?;
-    paths.retain(|path| path.extension().is_some_and(|kind| kind == "wal") && path.is_file());
+    paths.retain(|path| is_log_file(path) && path.is_file());
     Ok(paths)
+}
+
+/// Whether `path` is named like a segment of this etcd, of the Go etcd or of `etcdutl revert`, and
+/// not like somebody's copy of one.
+pub(super) fn is_log_file(path: &Path) -> bool {
+    let stem = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".wal"));
+    let is_numbered = |stem: &str| stem.chars().all(|it| it.is_ascii_hexdigit() || it == '-');
+    stem.is_some_and(is_numbered) || path.ends_with(REVERTING_SEGMENT)
 }
 
 /// Whether a vote or an entry was ever written to the log in a directory.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use super::disk::{Disk, DiskFile, RealDisk};
 use super::error::WalError;
-use super::folder::is_segment_used;
+use super::folder::{is_log_file, is_segment_used};
 use super::header::{BLOCK, Header, Marks};
 use super::map::{Map, Segment};
 use super::scan::Replay;
@@ -102,7 +102,7 @@ pub(crate) fn after_break(
             && (may_end(last(&replay.marks)..=last(&replay.marks)) || is_replaced && !is_whole())
         {
             let mut later = DryRun.list(dir).map_err(WalError::io("list", dir))?;
-            later.retain(|path| path.extension() == next.path.extension() && *path >= next.path);
+            later.retain(|path| is_log_file(path) && *path >= next.path);
             later.sort();
             return Ok(later);
         }
@@ -126,7 +126,7 @@ fn is_replaced(dir: &Path, segment: &Segment, next: &Segment) -> bool {
 /// Replays the segments up to and including `last`, as far as their frames are valid.
 fn replay_up_to(dir: &Path, last: &Path) -> Result<Option<Replay>, WalError> {
     let mut paths = DryRun.list(dir).map_err(WalError::io("list", dir))?;
-    paths.retain(|path| path.extension().is_some_and(|it| it == "wal") && path.as_path() <= last);
+    paths.retain(|path| is_log_file(path) && path.as_path() <= last);
     paths.sort();
     let mut replay: Option<Replay> = None;
     for path in paths {

@@ -11,6 +11,7 @@ use bytes::Bytes;
 
 use super::disk::Disk;
 use super::error::WalError;
+use super::folder::is_log_file;
 use super::header::{BLOCK, Header, HeaderError, Marks};
 use super::map::{Map, Segment};
 use super::scan::{End, Replay, classify_tail, newest_durable};
@@ -195,7 +196,7 @@ fn find(disk: &dyn Disk, dir: &Path) -> Result<Vec<Found>, WalError> {
             remove(disk, &path)?;
             continue;
         }
-        let Some(stem) = name.strip_suffix(".wal") else { continue };
+        let Some(stem) = name.strip_suffix(".wal").filter(|_| is_log_file(&path)) else { continue };
         let id = u64::from_str_radix(stem, 16).ok().filter(|id| segment_name(*id) == name);
         let Some(id) = id.filter(|id| *id > 0) else {
             return Err(WalError::Foreign { dir: dir.to_path_buf(), found: path });

@@ -342,19 +342,14 @@ async fn play(orderly: bool, cases: &[(Pattern, Damage, Outcome)]) {
 
 /// fjall would panic on the stray directory.
 #[test]
-fn a_folder_that_does_not_belong_to_the_state_is_named() {
+fn a_folder_that_does_not_belong_to_the_state_is_moved_aside() {
     let subject = Subject::new(&[]);
     let (process, _) = subject.start(&SMALL).serving("a start");
     stop(process, true);
-    let stray = subject.data().join("member/state/1/keyspaces/lost+found");
-    fs::create_dir(&stray).unwrap();
-    let Start::Ended(status, lines) = subject.start(&SMALL) else { panic!("it serves") };
-    let said = lines.join("\n");
-    assert_eq!(status.code(), Some(1), "{said}");
-    let words = "keyspaces/lost+found is not part of the state database: move the directory away";
-    assert!(said.contains(words), "{said}");
-    fs::remove_dir(stray).unwrap();
-    subject.start(&SMALL).serving("a start without it");
+    let state = subject.data().join("member/state/1");
+    fs::create_dir(state.join("keyspaces/lost+found")).unwrap();
+    subject.start(&SMALL).serving("a start with it");
+    assert!(state.join("foreign-1/keyspaces/lost+found").is_dir());
 }
 
 /// The disk returns corrupt data or errors while the member runs.

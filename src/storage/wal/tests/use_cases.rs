@@ -259,6 +259,20 @@ fn a_log_of_the_go_etcd_is_refused() {
 }
 
 #[test]
+fn files_that_are_no_segments_are_left_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    let names = ["._0000000000000001.wal", "0000000000000001 - Copy.wal", "notes.wal"];
+    let others = names.map(|name| dir.path().join(name));
+    others.iter().for_each(|path| std::fs::write(path, "theirs").unwrap());
+    let (wal, _) = open(dir.path());
+    append(&wal, vec![entry(0, 1, 10)]).unwrap();
+    wal.close().unwrap();
+    assert_eq!(open(dir.path()).0.read(0..1).unwrap(), [entry(0, 1, 10)]);
+    crate::wal::remove(dir.path()).unwrap();
+    assert!(others.iter().all(|path| path.exists()));
+}
+
+#[test]
 fn calls_after_closing_fail() {
     let dir = tempfile::tempdir().unwrap();
     let (wal, _) = open(dir.path());
