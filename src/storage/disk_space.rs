@@ -107,15 +107,8 @@ impl Volume {
     fn left(&self) -> impl Iterator<Item = Available> {
         // A signal can interrupt `statvfs`.
         let disk = retry_on_intr(|| statvfs(&self.folder)).ok().map(|disk| Available {
-            bytes: Capacity {
-                free: disk.f_bavail.saturating_mul(disk.f_frsize),
-                total: disk.f_blocks.saturating_mul(disk.f_frsize),
-            },
-            // File systems without an inode limit report a total of zero.
-            files: match disk.f_files {
-                0 => Capacity { free: u64::MAX, total: u64::MAX },
-                total => Capacity { free: disk.f_favail, total },
-            },
+            bytes: capacity(disk.f_bavail, disk.f_blocks, disk.f_frsize),
+            files: capacity(disk.f_favail, disk.f_files, 1),
         });
         disk.into_iter().chain(self.quotas.iter().flat_map(Quotas::left))
     }
@@ -128,6 +121,15 @@ impl Volume {
         let file = open(&self.folder, flags, Mode::RUSR | Mode::WUSR).ok()?;
         let granted = retry_on_intr(|| fallocate(&file, FallocateFlags::empty(), 0, MIN_FREE));
         granted.err().filter(|error| matches!(*error, Errno::NOSPC | Errno::DQUOT))
+    }
+}
+
+/// Converts counts of blocks or inodes. A file system without a limit, such as ramfs, reports a
+/// total of zero.
+fn capacity(free: u64, total: u64, unit: u64) -> Capacity {
+    match total.saturating_mul(unit) {
+        0 => Capacity { free: u64::MAX, total: u64::MAX },
+        total => Capacity { free: free.saturating_mul(unit), total },
     }
 }
 
@@ -336,7 +338,7 @@ fn measure(free: u64, margin: u64, buffered: u64, was_ample: bool) -> FreeSpace 
 /// Whether the file system of `folder` would be full, or all but full, after `bytes` more.
 pub(super) fn is_filled_by(folder: &Path, bytes: u64) -> bool {
     let volume = Volume { folder: folder.to_path_buf(), quotas: None };
-    volume.left().any(|left| left.bytes.total > 0 && left.bytes.free < bytes + 4 * MIN_FREE)
+    volume.left().any(|left| left.bytes.free < bytes + 4 * MIN_FREE)
 }
 
 /// Whether an I/O error is `ENOSPC` or `EDQUOT`, so that a retry may succeed later.
@@ -381,6 +383,15 @@ mod tests {
         let space = Space::new(&state, dir.path());
         std::fs::remove_dir(&state).unwrap();
         assert!(!space.takes(u64::MAX));
+    }
+
+    /// `/proc` reports no blocks, like ramfs and `tmpfs -o size=0`.
+    #[test]
+    fn a_file_system_without_a_size_has_room() {
+        let space = Space::new(Path::new("/proc/self"), Path::new("/proc"));
+        space.wait(MIB);
+        assert_eq!((space.room(), space.free()), (FreeSpace::Ample, u64::MAX));
+        assert!(space.takes(MIB) && !is_filled_by(Path::new("/proc"), MIB));
     }
 
     #[test]
