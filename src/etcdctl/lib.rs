@@ -73,6 +73,7 @@ pub fn run(
     environment: impl IntoIterator<Item = (String, String)>,
 ) -> ExitCode {
     let environment: Environment = environment.into_iter().collect();
+    etcd_net::transport::use_https_proxy(|name| environment.get(name).map(String::as_str));
     finish(match environment.get("ETCDCTL_API").map(String::as_str) {
         Some("2") => v2::run(arguments, &environment),
         api => run_v3(api.unwrap_or_default(), arguments, &environment),

@@ -15,7 +15,7 @@ use crate::flags::{CACERT, TIMEOUT};
 use etcd_base::types::url::{Scheme, Url};
 use etcd_config::{Tls, TlsLimits};
 use etcd_net::transport::{
-    HandshakeFailure, Material, ProbeResult, TlsError, probe, speaks_plaintext,
+    HandshakeFailure, Material, ProbeResult, TlsError, connect_tcp, probe, speaks_plaintext,
 };
 
 /// Timeout for connecting, and again for the handshake, without `--timeout`.
@@ -93,7 +93,8 @@ impl Prober {
     }
 
     async fn connect(&self, url: &Url) -> io::Result<TcpStream> {
-        let connecting = tokio::time::timeout(self.timeout, TcpStream::connect(url.address()));
+        let address = url.address();
+        let connecting = tokio::time::timeout(self.timeout, connect_tcp(&address));
         connecting.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 }

@@ -22,7 +22,7 @@ use etcd_base::types::url::Url;
 use etcd_config::Config;
 use etcd_lifecycle::{Failure, ListedCluster, Starting, Survey, Witness};
 use etcd_net::transport::{
-    Credentials, DialError, Metrics, Observed, Observer, TlsError, dial_from, http_client,
+    Credentials, DialError, Metrics, Observed, Observer, TlsError, dial_from, http_client, look_up,
 };
 
 /// Timeouts for querying the other initial members: in general, and right after discovery.
@@ -184,6 +184,7 @@ async fn call<T: DeserializeOwned>(
     dialer: Dialer<'_>,
     limit: Duration,
 ) -> Result<(HeaderMap, T), Failure> {
+    look_up(url).await.map_err(|error| Failure::silence(format!("{url}{path}: {error}")))?;
     let response = timeout(limit, fetch(url, path, body, dialer))
         .await
         .unwrap_or_else(|_| Err(Failure::silence(format!("no response within {limit:?}"))));

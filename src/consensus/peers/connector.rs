@@ -27,7 +27,7 @@ use etcd_base::tasks::joined::FutureSet;
 use etcd_base::tasks::{Stage, Supervisor};
 use etcd_base::types::ids::MemberId;
 use etcd_base::types::url::Url;
-use etcd_net::transport::{Connection, Credentials, dial_with};
+use etcd_net::transport::{Connection, Credentials, dial_with, look_up};
 use etcd_proto::peer::ProbeQuestion;
 use etcd_proto::peer::raft_client::RaftClient;
 
@@ -302,6 +302,7 @@ impl Connector {
         if let Some(dialer) = &self.dialer {
             return dialer.dial(url, self.ping_timeout).await;
         }
+        look_up(url).await.map_err(|error| error.to_string())?;
         let dialled = dial_with(url, self.credentials.as_ref(), self.local_address);
         // Double the ping timeout: TCP and TLS 1.2 take three round trips, a ping only one.
         let limit = 2 * self.ping_timeout;

@@ -11,7 +11,9 @@ use tonic::Status;
 use etcd_base::types::pki_files::DEFAULT_DIR;
 use etcd_net::client::retry::is_connection_failure;
 use etcd_net::client::{Client, Endpoint, Failed};
-use etcd_net::transport::{DialError, HandshakeFailure, VerifyFailure, probe, speaks_plaintext};
+use etcd_net::transport::{
+    DialError, HandshakeFailure, VerifyFailure, connect_tcp, probe, speaks_plaintext,
+};
 
 /// Timeout for probing whether a server speaks TLS or plaintext.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -49,7 +51,7 @@ async fn of_silence(endpoint: &Endpoint) -> (String, String) {
     let connected = if endpoint.url.scheme.is_unix() {
         Ok(Ok(()))
     } else {
-        let connecting = async { TcpStream::connect(endpoint.url.address()).await.map(drop) };
+        let connecting = async { connect_tcp(&endpoint.url.address()).await.map(drop) };
         tokio::time::timeout(PROBE_TIMEOUT, connecting).await
     };
     match connected {
@@ -216,7 +218,7 @@ async fn connect(endpoint: &Endpoint) -> Option<TcpStream> {
     if endpoint.url.scheme.is_unix() {
         return None;
     }
-    let connecting = TcpStream::connect(&endpoint.url.authority);
+    let connecting = connect_tcp(&endpoint.url.authority);
     tokio::time::timeout(PROBE_TIMEOUT, connecting).await.ok()?.ok()
 }
 

@@ -11,7 +11,9 @@ use parking_lot::Mutex;
 use rustls::ClientConfig;
 
 use super::{Availability, ClientError, Endpoint, Options, parse_endpoints};
-use crate::transport::{Connection, DialError, Material, TlsError, check_http2, dial_as, random};
+use crate::transport::{
+    Connection, DialError, Material, TlsError, check_http2, dial_as, look_up, random,
+};
 use etcd_base::files::Stamp;
 use etcd_base::tasks::Backoff;
 use etcd_base::types::tls_settings::{Tls, TlsLimits};
@@ -171,6 +173,7 @@ impl Dialer {
 
     async fn dial(&self, at: usize, endpoint: &Endpoint) -> Result<(usize, Connection), Failed> {
         let failed = |error| Failed { endpoint: endpoint.clone(), error };
+        look_up(&endpoint.url).await.map_err(|error| failed(Some(Arc::new(error))))?;
         let dialling = async {
             // Detect a hung plaintext server before any request is sent to it.
             if !endpoint.url.scheme.is_tls() {

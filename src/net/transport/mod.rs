@@ -42,13 +42,18 @@ pub use refusals::Refusal;
 pub use request_body::RequestBody;
 pub use serve::{Serving, serve};
 pub(crate) use socket::dialer::check_http2;
-pub use socket::dialer::{Connection, DialError, dial, dial_as, dial_from, dial_over, dial_with};
+pub use socket::dialer::{
+    Connection, DialError, dial, dial_as, dial_from, dial_over, dial_with, look_up,
+};
 pub use socket::forward::forward_ends;
 pub use socket::forward::forward_writes;
+pub use socket::https_proxy::use_https_proxy;
 pub use socket::inherited::Inherited;
 pub use socket::listener::{BindOptions, Bound, bind, bind_all, bind_or_take, keep_alive};
+pub use socket::lookup::SLOW_LOOKUP;
 pub use socket::observed::{Observed, Observer};
 pub use socket::stream::Duplex;
+pub use socket::tcp::connect_tcp;
 pub use tls::credentials::{Credentials, Live};
 pub use tls::crl::{ListRefused, MAX_LIST_BYTES, RevocationList, Signed};
 pub use tls::file_expiry::Expiry;

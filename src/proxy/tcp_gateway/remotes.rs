@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use tokio::net::TcpStream;
 
+use etcd_net::transport::connect_tcp;
+
 /// A member that does not accept a connection within this time is marked as down.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// 2³² divided by the golden ratio. Its multiples spread evenly, so members are interleaved
@@ -28,7 +30,7 @@ impl Remote {
     }
 
     async fn dial(&self) -> Option<TcpStream> {
-        let dialled = tokio::time::timeout(DIAL_TIMEOUT, TcpStream::connect(&self.address)).await;
+        let dialled = tokio::time::timeout(DIAL_TIMEOUT, connect_tcp(&self.address)).await;
         let error = match dialled {
             Ok(Ok(stream)) => {
                 if self.is_down.swap(false, Ordering::Relaxed) {

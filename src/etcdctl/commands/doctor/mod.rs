@@ -23,6 +23,7 @@ mod last_backup;
 mod logs;
 mod member_files;
 mod members;
+mod names;
 mod other_clusters;
 mod peer_certificates;
 mod peer_port;
@@ -61,6 +62,7 @@ use etcd_command::{Arguments, Command};
 use installations::{Installations, Processes};
 use judgement::{Facts, judge};
 use member_files::MemberFiles;
+use report::Report;
 use service::LocalService;
 use survey::Survey;
 
@@ -154,6 +156,7 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let keeper = service.as_ref().map(|service| service.installation.clone()).or(beside);
     let pki_dir = keeper.as_ref().and_then(etcd_installation::Installation::pki_dir);
     let peer_urls = peer_certificates::plan(service.as_ref(), &survey);
+    let hosts = names::plan(service.as_ref(), &survey);
     let responder = survey.probes.iter().find(|probe| probe.is_here && probe.responds());
     let responder = responder.and_then(|probe| probe.url().cloned());
     let cluster = survey.cluster;
@@ -163,7 +166,18 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         None => None,
     };
     let wants_log = bundle.is_some() && has_unit;
-    let ((), backups, examination, log, holdings, ca_keys, applications, files, handshakes) = join!(
+    let (
+        (),
+        backups,
+        examination,
+        log,
+        holdings,
+        ca_keys,
+        applications,
+        files,
+        handshakes,
+        lookups,
+    ) = join!(
         survey.complete(deadlines),
         backups::read(sources, cluster, pki_dir, deadlines.end),
         async { Some(service.as_ref()?.examine(responder, deadlines.end).await) },
@@ -175,6 +189,7 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         blocking(deadlines.end, applications::read),
         blocking(deadlines.end, move || keeper.map(MemberFiles::read)),
         peer_certificates::call(service.as_ref(), peer_urls, deadlines.end),
+        names::look_up(hosts, deadlines.end),
     );
     let service = service.zip(examination);
     let applications = applications.unwrap_or_else(|| vec![Err(backups::LATE.to_owned())]);
@@ -188,18 +203,29 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         files: files.flatten(),
         joining: joining.flatten(),
         handshakes,
+        lookups,
         now: unix_time().as_secs_f64(),
     };
     let mut report = judge(&facts);
     if let Some(holdings) = holdings {
         former_members::check(holdings, &facts, &mut report);
     }
+    present(report, &facts, format, bundle.as_deref(), log.as_deref())
+}
+
+fn present(
+    mut report: Report,
+    facts: &Facts,
+    format: Format,
+    bundle: Option<&Path>,
+    log: Option<&str>,
+) -> Result<(), Failure> {
     report.sort();
     let text = if format == Format::Json { format!("{}\n", report.json()) } else { report.text() };
     show(mask_logins(&text).as_bytes())?;
     if let Some(path) = bundle {
         let service = facts.service.as_ref().map(|(service, _)| service);
-        save(&path, &bundle::contents(&report, &facts.survey, service, log.as_deref()))?;
+        save(path, &bundle::contents(&report, &facts.survey, service, log))?;
     }
     match report.exit_code() {
         0 => Ok(()),

@@ -5,7 +5,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::future::join_all;
 use futures::join;
-use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::{Response, Status};
 
@@ -19,7 +18,7 @@ use etcd_base::types::clock::unix_time;
 use etcd_base::types::url::Url;
 use etcd_command::failure::describe;
 use etcd_net::client::Client;
-use etcd_net::transport::HandshakeFailure;
+use etcd_net::transport::{HandshakeFailure, connect_tcp};
 use etcd_pki::certs::CertificateInfo;
 use etcd_proto::etcdserverpb::{
     AuthStatusRequest, Member, MemberListRequest, StatusRequest, StatusResponse,
@@ -47,7 +46,7 @@ impl Port {
     async fn of(url: Option<Url>, deadline: Instant) -> Self {
         let Some(url) = url.filter(|url| !url.scheme.is_unix()) else { return Self::Unknown };
         let deadline = deadline.min(Instant::now() + SAMPLE_INTERVAL);
-        match timeout_at(deadline, TcpStream::connect(url.address())).await {
+        match timeout_at(deadline, connect_tcp(&url.address())).await {
             Ok(Ok(_)) => Self::Open,
             Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Self::Closed,
             _ => Self::Unknown,

@@ -24,7 +24,9 @@ pub(super) fn path(id: &str) -> String {
         "endpoint-down" | "join-unfinished" | "member-down" | "no-response" | "retired"
         | "service" => "member-down.md",
         "data-differs" | "differed" | "members-differ" => "members-differ.md",
-        "clock" | "link-down" | "member-cut-off" | "peer-certificate" => "peer-connections.md",
+        "clock" | "dns" | "link-down" | "member-cut-off" | "peer-certificate" => {
+            "peer-connections.md"
+        }
         "compact-near-quota" | "history" | "quota" => "quota-exceeded.md",
         "alarm" | "clients-refused" | "frozen" => "requests-rejected.md",
         "disk-slow" | "standby" => "slow-cluster.md",

@@ -10,7 +10,6 @@ use etcd_admin::checklist::{Finding, Severity};
 use etcd_installation::{Denial, Installation};
 
 const MEMBER: &str = "etcd.service";
-/// The findings about backups report a failure of this one.
 const BACKUP: &str = "etcd-backup.service";
 /// Each unit, and the unit that is active while it is in use.
 const HELPERS: [(&str, &str); 7] = [
@@ -49,7 +48,7 @@ impl Units {
         let in_use: Vec<_> = in_use.map(|(name, ..)| *name).collect();
         let denials = blocking(deadline, move || denials(&member, &in_use)).await.flatten();
         let failed = states.into_iter().filter_map(|(name, failure, _)| Some((name, failure?)));
-        Some(Self { denials, failed: failed.filter(|(name, _)| *name != BACKUP).collect() })
+        Some(Self { denials, failed: failed.collect() })
     }
 
     pub(super) fn is_member_denied(&self) -> bool {
@@ -69,7 +68,14 @@ impl Units {
             ),
         }
         report.add_all(self.denials.iter().flatten().map(|denial| denied(denial, is_serving)));
-        for (unit, how) in self.failed.iter().filter(|(unit, _)| !self.is_denied(unit)) {
+    }
+
+    /// Leaves out the failures that an earlier finding explains.
+    pub(super) fn check_failures(&self, report: &mut Report) {
+        let has_backup_finding = report.findings().any(|finding| finding.id == "backup");
+        let is_explained =
+            |unit: &str| self.is_denied(unit) || (unit == BACKUP && has_backup_finding);
+        for (unit, how) in self.failed.iter().filter(|(unit, _)| !is_explained(unit)) {
             let summary = format!("The last run of {unit} has failed.");
             report.add(
                 Finding::new(Severity::Warning, "unit-failed", summary)

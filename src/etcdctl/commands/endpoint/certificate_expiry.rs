@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use rustls::pki_types::ServerName;
-use tokio::net::TcpStream;
 
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::url::Url;
 use etcd_net::client::Client;
-use etcd_net::transport::probe;
+use etcd_net::transport::{connect_tcp, probe};
 use etcd_pki::certs::CertificateInfo;
 
 /// Timeout for connecting, and for the TLS handshake; then the certificate's expiry is "unknown".
@@ -37,7 +36,7 @@ pub(crate) async fn served(client: &Client) -> Option<CertificateInfo> {
     let material = client.material();
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let name = ServerName::try_from(host.to_owned()).ok()?;
-    let connecting = tokio::time::timeout(TIMEOUT, TcpStream::connect(address));
+    let connecting = tokio::time::timeout(TIMEOUT, connect_tcp(address));
     let stream = connecting.await.ok()?.ok()?;
     let handshake = probe(stream, name, material, TIMEOUT).await.ok()?;
     CertificateInfo::from_der(address, handshake.chain.first()?).ok()

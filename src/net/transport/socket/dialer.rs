@@ -2,19 +2,19 @@
 
 use std::future::ready;
 use std::io::{self, IoSlice};
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use rustls::ClientConfig;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
-use tokio::net::{TcpSocket, TcpStream, ToSocketAddrs, UnixStream, lookup_host};
+use tokio::net::UnixStream;
 
 use super::forward::{forward_ends, forward_writes};
 use super::stream::{Duplex, Prefixed};
+use super::tcp::{self, connect_from};
 use crate::transport::handshake::validity_error;
-use crate::transport::hosts;
 use crate::transport::http2::frames::PREFACE;
 use crate::transport::tls::certificate_errors;
 use crate::transport::tls::credentials::Credentials;
@@ -64,6 +64,14 @@ impl DialError {
 
 /// An outgoing connection, plaintext or TLS.
 pub type Connection = Box<dyn Duplex>;
+
+/// Waits for the addresses of a URL's host, so that a slow name server does not use up the timeout
+/// of the dial that follows.
+pub async fn look_up(url: &Url) -> Result<(), DialError> {
+    let failed =
+        |source| DialError::Connect { network: "tcp", address: url.authority.clone(), source };
+    if url.scheme.is_unix() { Ok(()) } else { tcp::look_up(&url.address()).await.map_err(failed) }
+}
 
 /// Connects to `url`, with TLS if its scheme says so. The caller applies any timeout.
 pub async fn dial(url: &Url, tls: Option<&Arc<ClientConfig>>) -> Result<Connection, DialError> {
@@ -141,7 +149,7 @@ async fn connect(
     } else {
         let to_error =
             |source| DialError::Connect { network: "tcp", address: address.clone(), source };
-        let stream = connect_host(url, local).await.map_err(to_error)?;
+        let stream = connect_from(&url.address(), local).await.map_err(to_error)?;
         stream.set_nodelay(true).map_err(to_error)?;
         Box::new(stream)
     };
@@ -150,39 +158,6 @@ async fn connect(
     } else {
         Ok((socket, Vec::new()))
     }
-}
-
-/// Connects to a host at the addresses that [`hosts`] has for it, or else DNS.
-async fn connect_host(url: &Url, local: Option<IpAddr>) -> io::Result<TcpStream> {
-    while let Some((addresses, port)) = hosts::get(url.host()).zip(url.port()) {
-        if addresses.is_empty() {
-            return Err(io::Error::other("no pod with this host name has an IP address"));
-        }
-        let targets: Vec<_> = addresses.iter().map(|ip| SocketAddr::new(*ip, port)).collect();
-        tokio::select! {
-            connected = connect_tcp(&targets[..], local) => return connected,
-            // A connection to an address that nobody has any more hangs.
-            () = hosts::moved(url.host(), &addresses) => {}
-        }
-    }
-    connect_tcp(url.address(), local).await
-}
-
-/// Tries the addresses of a host in turn; with `local`, only those of the same address family.
-async fn connect_tcp(address: impl ToSocketAddrs, local: Option<IpAddr>) -> io::Result<TcpStream> {
-    let Some(local) = local else { return TcpStream::connect(address).await };
-    let mut error = io::Error::other(format!(
-        "the host has no address in the same IP family as the local address {local}"
-    ));
-    for target in lookup_host(address).await?.filter(|it| it.is_ipv4() == local.is_ipv4()) {
-        let socket = if local.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-        socket.bind((local, 0).into())?;
-        match socket.connect(target).await {
-            Ok(stream) => return Ok(stream),
-            Err(failure) => error = failure,
-        }
-    }
-    Err(error)
 }
 
 /// Performs the TLS handshake for `url` over an existing connection, such as a proxy tunnel.

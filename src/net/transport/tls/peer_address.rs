@@ -4,8 +4,12 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+
 use crate::transport::dns::Resolver;
 use crate::transport::hosts;
+use crate::transport::socket::lookup;
 use etcd_base::types::certificate::CertificateInfo;
 
 /// Accepts a certificate from `remote` if it has no SANs, an IP SAN equals the address, a DNS SAN
@@ -24,8 +28,11 @@ pub async fn check(certificate: &CertificateInfo, remote: &str) -> Result<(), St
     if hosts::names_of(address).await.iter().any(|host| covers(dns_names, host)) {
         return Ok(());
     }
-    for name in dns_names.iter().filter(|name| !name.contains('*')) {
-        if hosts::get(name).is_none() && has(name, address).await {
+    // Side by side, because a name that does not exist may take longer than the right one.
+    let names = dns_names.iter().filter(|name| !name.contains('*') && hosts::get(name).is_none());
+    let mut lookups: FuturesUnordered<_> = names.map(|name| has(name, address)).collect();
+    while let Some(is_match) = lookups.next().await {
+        if is_match {
             return Ok(());
         }
     }
@@ -80,10 +87,8 @@ fn listed(hosts: &str, address: IpAddr) -> Vec<String> {
 }
 
 async fn has(name: &str, address: IpAddr) -> bool {
-    match tokio::net::lookup_host((name, 0)).await {
-        Ok(mut found) => found.any(|found| found.ip().to_canonical() == address),
-        Err(_) => false,
-    }
+    let found = lookup::addresses(name).await.unwrap_or_default();
+    found.iter().any(|found| found.to_canonical() == address)
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use super::service::{Examination, LocalService};
 use super::survey::{Probe, Survey};
 use super::{
     addresses, applications, backup_settings, clocks, data, forced_start, issuers, logs, members,
-    other_clusters, peer_port, pods, security, service_findings, standbys, storage,
+    names, other_clusters, peer_port, pods, security, service_findings, standbys, storage,
 };
 use etcd_installation::Installation;
 
@@ -24,6 +24,8 @@ pub(super) struct Facts {
     /// This machine's unit, even if it runs no member of this cluster.
     pub(super) installed: Option<Installation>,
     pub(super) handshakes: Handshakes,
+    /// What is wrong with the lookups of the members' names.
+    pub(super) lookups: Vec<String>,
     pub(super) backups: Vec<Backup>,
     pub(super) ca_keys: Option<Result<CaKeys, String>>,
     pub(super) applications: applications::Certificates,
@@ -41,6 +43,7 @@ pub(super) fn judge(facts: &Facts) -> Report {
         if let Some(retired) = member_files::retirement(facts) {
             return retired;
         }
+        names::check(&facts.lookups, &mut report);
         member_files::check(facts, &mut report);
         peer_certificates::check(facts, &mut report);
         needs_repair = service_findings::check(facts, &mut report);
@@ -64,6 +67,9 @@ pub(super) fn judge(facts: &Facts) -> Report {
     clocks::check(survey, &mut report);
     backups::check(facts, &mut report);
     backup_settings::check(survey, &mut report);
+    if let Some(units) = facts.service.as_ref().and_then(|(_, found)| found.units.as_ref()) {
+        units.check_failures(&mut report);
+    }
     report
 }
 
