@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::{Mutex, OwnedMutexGuard, oneshot};
+use tokio::task::spawn_blocking;
 
 use etcd_base::failpoint::scaled;
 use etcd_base::tasks::{Backoff, Stage, Supervisor};
@@ -127,7 +128,8 @@ impl Defragmenter {
             return Ok(());
         }
         let needed = sizes.stored();
-        if !self.space.takes(needed) {
+        let space = self.space.clone();
+        if !spawn_blocking(move || space.takes(needed)).await.unwrap_or(false) {
             return Err(DefragmentError::NoSpace { needed });
         }
         self.merge(turn, sizes).await.unwrap_or(Err(DefragmentError::Stopped))

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::task::spawn_blocking;
 
 use super::better_disk::{DiskFault, transfer_to_better_disk};
 use etcd_base::tasks::{Stage, Supervisor, ticks, until_tick};
@@ -51,6 +52,7 @@ impl DiskWatch {
         supervisor.spawn_until_stop("disk", Stage::Maintenance, async move {
             tokio::select! {
                 () = own.run(&parts) => {}
+                () = own.follow_space(&parts) => {}
                 () = own.transfer_while_faulty(&parts) => {}
             }
         });
@@ -105,16 +107,26 @@ impl DiskWatch {
                 parts.supervisor.fail("wal", error.to_string());
                 return;
             }
-            self.check_space(&parts.wal, &metrics);
+            self.space.log_is_short(parts.wal.low_space());
+            self.space.set_log_stalled(parts.wal.is_stalled());
             self.check_sync_latency(parts.election, &metrics);
         }
     }
 
-    fn check_space(&self, wal: &Wal, metrics: &Metrics) {
-        let before = self.space.room();
-        self.space.log_is_short(wal.low_space());
-        self.space.set_log_stalled(wal.is_stalled());
-        let now = self.space.refresh();
+    /// A frozen or hung file system blocks even the question of how full it is.
+    async fn follow_space(&self, parts: &DiskParts) {
+        let metrics = Metrics::new(&parts.registry);
+        let mut interval = ticks(parts.interval());
+        loop {
+            interval.tick().await;
+            let (before, space) = (self.space.room(), self.space.clone());
+            if let Ok(now) = spawn_blocking(move || space.refresh()).await {
+                self.report_space(before, now, &metrics);
+            }
+        }
+    }
+
+    fn report_space(&self, before: FreeSpace, now: FreeSpace, metrics: &Metrics) {
         let free = self.space.free();
         let low = now < FreeSpace::Ample;
         if low != (metrics.low.get() == 1) {
