@@ -1,15 +1,18 @@
 //! Defaults from the certificates that `etcd cert` has put on this machine, so that its
 //! administrators need no flags.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use crate::global_flags::{CACERT, CERT, ENDPOINTS, KEY};
 use crate::session::client_log::log;
 use etcd_admin::user_certificate::{self, Login};
-use etcd_base::files;
+use etcd_base::files::{self, Account};
+use etcd_base::types::url::Url;
 use etcd_command::Environment;
 use etcd_config as config;
 use etcd_config::stack::{Entry, Origin};
+use etcd_installation::Installation;
 use etcd_pki::certs::{Files, Layout};
 use etcd_storage::datadir;
 
@@ -30,7 +33,24 @@ pub(crate) fn find(environment: &Environment, root: &Path) -> Vec<Entry> {
         entries(&layout, &login.files(&layout), || login.endpoints.join(","))
     });
     let layout = Layout::of(&root.join(DIRECTORY));
-    own.or_else(|| entries(&layout, &layout.admin(), || server(layout.dir()))).unwrap_or_default()
+    let admin = || {
+        let entries = entries(&layout, &layout.admin(), || server(layout.dir()));
+        entries.filter(|_| !runs_only_plaintext(&layout))
+    };
+    own.or_else(admin).unwrap_or_default()
+}
+
+/// Whether the certificates are left from an earlier member, and a server without TLS now has the
+/// default endpoint. A stranger's server does not count, because it could collect what root writes.
+fn runs_only_plaintext(layout: &Layout) -> bool {
+    let owner = layout.dir().metadata().map_or(0, |found| found.uid());
+    let trusted = [0, Account::current().uid, owner].map(|uid| Some(uid.to_string()));
+    let servers = Installation::running().into_iter().filter(|it| trusted.contains(&it.user));
+    let urls = servers.flat_map(|it| it.launch.load_unchecked().member.listen_client_urls);
+    let urls: Vec<_> = urls.collect();
+    let is_default =
+        |url: &Url| url.port() == Some(2379) && (url.is_local() || url.host() == "0.0.0.0");
+    urls.iter().any(is_default) && !urls.iter().any(|url| url.scheme.is_tls())
 }
 
 fn entries(layout: &Layout, pair: &Files, endpoints: impl Fn() -> String) -> Option<Vec<Entry>> {
