@@ -120,13 +120,14 @@ async fn report_changes(
     let mut cpu_time = Duration::ZERO;
     let mut worked = Duration::ZERO;
     let mut reported_at = Instant::now();
+    let mut applied = 0;
     let may_wait_for_ever = !is_restarted_after_timeout();
     loop {
         let phase = changes.borrow_and_update().clone();
         let text = status_line(&phase, problems.borrow().as_deref());
         if !matches!(phase, Phase::Serving(_)) {
             let now = process_cpu_time();
-            let is_working = makes_progress(&phase, now.saturating_sub(cpu_time));
+            let is_working = makes_progress(&phase, now.saturating_sub(cpu_time), &mut applied);
             if is_working {
                 worked += reported_at.elapsed();
             }
@@ -148,11 +149,13 @@ async fn report_changes(
     }
 }
 
-/// Local work must use CPU time, so that a start which hangs on a dead disk times out.
-fn makes_progress(phase: &Phase, cpu_time: Duration) -> bool {
-    let is_catching_up =
-        matches!(phase, Phase::Joining { node, logged } if node.status().applied >= *logged);
-    !waits(phase) && (is_catching_up || cpu_time >= MIN_BUSY_TIME)
+/// Local work must use CPU time, so that a start which hangs on a dead disk times out. `applied` is
+/// the applied index at the last call.
+fn makes_progress(phase: &Phase, cpu_time: Duration, applied: &mut u64) -> bool {
+    let is_busy = !waits(phase) && cpu_time >= MIN_BUSY_TIME;
+    let Phase::Joining { node, .. } = phase else { return is_busy };
+    let before = std::mem::replace(applied, node.status().applied);
+    is_busy || *applied > before || node.is_receiving_snapshot()
 }
 
 /// Whether the start depends on others. Such a start times out, as etcd's does, because the boot
@@ -160,17 +163,20 @@ fn makes_progress(phase: &Phase, cpu_time: Duration) -> bool {
 fn waits(phase: &Phase) -> bool {
     match phase {
         Phase::AmongGo(_) | Phase::WaitingForSpace(_) | Phase::Waiting(_) => true,
-        Phase::Joining { node, .. } => node.status().leader.is_none(),
+        Phase::Joining { node, logged } => {
+            let status = node.status();
+            status.leader.is_none() || status.applied >= status.committed.max(*logged)
+        }
         Phase::Working(_) | Phase::Converting(_) | Phase::Serving(_) => false,
     }
 }
 
-/// False if this server's unit would stay down after a timeout, so that the member would never join.
+/// False if this server's unit may stay down after a timeout, so that the member would never join.
 fn is_restarted_after_timeout() -> bool {
     let service = own_unit().and_then(|name| Service::find_unit(&name, None));
     let unit = service.and_then(|service| service.settings_for(&Launch::default()).ok());
     unit.filter(|unit| unit.wrapper.is_none() || unit.service.name().starts_with("etcd"))
-        .is_none_or(|unit| {
+        .is_some_and(|unit| {
             matches!(
                 unit.directives.value("Restart"),
                 Some("always" | "on-failure" | "on-abnormal")
@@ -334,8 +340,8 @@ mod tests {
         let idle = Duration::from_micros(100);
         let busy = Duration::from_millis(20);
         let works = Phase::Working("opening the log");
-        assert!(!makes_progress(&works, idle) && makes_progress(&works, busy));
-        assert!(!makes_progress(&Phase::WaitingForSpace(Space::unlimited()), busy));
-        assert!(!makes_progress(&Phase::Waiting("others"), busy));
+        assert!(!makes_progress(&works, idle, &mut 0) && makes_progress(&works, busy, &mut 0));
+        assert!(!makes_progress(&Phase::WaitingForSpace(Space::unlimited()), busy, &mut 0));
+        assert!(!makes_progress(&Phase::Waiting("others"), busy, &mut 0));
     }
 }

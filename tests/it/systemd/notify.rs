@@ -8,7 +8,6 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use etcd::certs::Purpose;
 
@@ -135,10 +134,10 @@ fn lines_for_the_journal_carry_their_priority() {
     }
 }
 
-/// One member of three is not ready, reports why, and lets its start time out, so that a boot
-/// can continue.
+/// One member of three is not ready, reports why, and keeps extending its start timeout, because no
+/// unit is known to restart it. `tests/changes` has the other case.
 #[test]
-fn a_member_without_a_quorum_reports_it_and_does_not_extend_its_timeout() {
+fn a_member_without_a_quorum_reports_it_and_extends_its_timeout() {
     let manager = Manager::new();
     let home = tempfile::tempdir().unwrap();
     let mut command = Kind::Ours.daemon(home.path(), "http", "http://127.0.0.1:1");
@@ -150,7 +149,8 @@ fn a_member_without_a_quorum_reports_it_and_does_not_extend_its_timeout() {
     let waits = "STATUS=waiting for quorum: 1 of 3 members reachable, 2 needed";
     let (_, before) = manager.wait_for_with_earlier(waits);
     assert!(!before.iter().any(|line| line.starts_with("READY=")), "{before:?}");
-    assert!(!manager.receives_within(Duration::from_secs(3), "EXTEND_TIMEOUT_USEC="));
+    manager.wait_for("EXTEND_TIMEOUT_USEC=60000000");
+    manager.wait_for("EXTEND_TIMEOUT_USEC=60000000");
     process.signal("TERM");
     manager.wait_for("STOPPING=1");
     assert_eq!(process.wait_end().signal(), Some(15));
