@@ -10,6 +10,7 @@ use parking_lot::{Condvar, Mutex};
 use serde_json::Value;
 
 use super::Format;
+use super::journal_stream::is_journal;
 use super::line::{Content, caller, render};
 use super::output::Output;
 use super::severity::Severity;
@@ -124,6 +125,9 @@ impl Queue {
             }
             for line in &lines {
                 outputs.iter_mut().for_each(|output| output.write(line));
+                if belongs_in_journal(line) && !outputs.iter().any(Output::is_stream) {
+                    Output::stderr().write(line);
+                }
             }
             if dropped > 0 {
                 let message = "log lines were dropped because the outputs are too slow";
@@ -140,6 +144,13 @@ impl Queue {
 /// Whether the last attempt to reopen the log files has failed.
 pub fn is_reopen_failing() -> bool {
     IS_REOPEN_FAILING.load(Ordering::Relaxed)
+}
+
+/// The reason for an exit and a failure of the audit log are looked for in the journal, wherever the
+/// log goes.
+fn belongs_in_journal(line: &Line) -> bool {
+    let least = if line.package == "audit" { Severity::Error } else { Severity::Panic };
+    line.severity >= least && is_journal(io::stderr())
 }
 
 /// The old file may be deleted, so standard error stands in for it unless a stream has the log.
