@@ -97,6 +97,15 @@ pub struct Replacement<'a> {
     pub access: Access,
 }
 
+/// Like [`fchown`]. A sandbox denies that call even to root, which is no error for a file that is to
+/// stay root's.
+pub fn set_owner(file: &File, uid: u32, gid: u32) -> io::Result<()> {
+    match fchown(file, Some(uid), Some(gid)) {
+        Err(_) if uid == 0 && file.metadata()?.uid() == 0 => Ok(()),
+        changed => changed,
+    }
+}
+
 /// The mode and owner of a [`Replacement`].
 #[derive(Clone, Copy, Debug)]
 pub enum Access {
@@ -142,7 +151,7 @@ impl Replacement<'_> {
                 let file = options.create_new(true).mode(0o600).open(&self.temporary)?;
                 file.set_permissions(Permissions::from_mode(mode))?;
                 if let Some((uid, gid)) = owner {
-                    fchown(&file, Some(uid), Some(gid))?;
+                    set_owner(&file, uid, gid)?;
                 }
                 Ok(file)
             }

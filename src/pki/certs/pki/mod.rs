@@ -43,7 +43,7 @@ pub use vouched::{RootFit, SavedTrust, Vouched};
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::ErrorKind;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt, chown, fchown};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -273,7 +273,7 @@ pub fn make_dir(dir: &Path, mode: u32, owner: Option<Owner>) -> Result<(), CertE
         // Set the mode again, because the umask may have cleared bits.
         made.set_permissions(Permissions::from_mode(mode)).map_err(to_error)?;
         if let Some(Owner { uid, gid }) = owner {
-            fchown(&made, Some(uid), Some(gid)).map_err(to_error)?;
+            etcd_base::files::set_owner(&made, uid, gid).map_err(to_error)?;
         }
     }
     Ok(())
