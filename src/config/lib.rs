@@ -16,6 +16,7 @@
 
 #[doc(hidden)]
 pub mod auth_file;
+mod backup_variables;
 mod check;
 mod data_dir;
 mod default_data_dir;
@@ -71,6 +72,8 @@ pub use settings::process::{Hardening, LooseDirectories};
 pub use settings::statefulset::StatefulSet;
 pub use settings::tls::{Tls, TlsLimits, TlsVersion};
 
+#[doc(hidden)]
+pub use backup_variables::unknown_backup_variables;
 #[doc(hidden)]
 pub use discovery_service::NAME as DISCOVERY_SERVICE_NAME;
 #[doc(hidden)]

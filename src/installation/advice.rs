@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::{CertTask, Certificates, ClientTask, Installation, Starter, chown_command};
 use etcd_base::files::Account;
+use etcd_base::types::pki_files::DEFAULT_DIR;
 use etcd_base::types::shell::shell_word;
 use etcd_base::types::url::Url;
 
@@ -169,7 +170,13 @@ impl Advice {
             }
             Self::StartIssuer { listen } => {
                 let flags = flag("listen", listen.as_deref()) + &endpoints_flag(on);
+                // The unit serves only the CAs of the package's directory.
+                let is_units = on.pki_dir().is_none_or(|dir| {
+                    dir == Path::new(DEFAULT_DIR)
+                        || !on.unit().is_some_and(|it| it.service.is_systems)
+                });
                 with_unit("etcd-issuer.service", "systemctl restart etcd-issuer")
+                    .filter(|_| is_units)
                     .or_else(|| Some(cert(CertTask::Serve)? + &flags))
             }
             Self::RenewCertificates => cert(CertTask::Renew),

@@ -11,6 +11,7 @@ use std::process::Command;
 use crate::ServiceUser;
 use crate::route::resolve;
 use crate::service_user::is_packages_user;
+use etcd_base::files::parent;
 use etcd_base::types::go_formats::io_error;
 use etcd_base::types::pki_files::DEFAULT_DIR as PKI;
 
@@ -24,6 +25,11 @@ const MODE: u32 = 0o700;
 pub(crate) fn is_packages(dir: &Path) -> bool {
     let all = [DATA, LOGS, ARCHIVE, ISSUER_LOGS, PKI, ISSUER_PKI];
     all.iter().any(|own| resolve(own.as_ref()) == dir)
+}
+
+pub(crate) fn is_of_unit(unit: &str, dir: &Path) -> bool {
+    let keys = (unit == "etcd-issuer.service").then_some(&ISSUER_PKI);
+    owned_by(unit).iter().chain(keys).any(|own| resolve(own.as_ref()) == dir)
 }
 
 fn owned_by(unit: &str) -> &'static [&'static str] {
@@ -45,7 +51,12 @@ pub(crate) fn to_be_prepared(unit: &str, user: &ServiceUser) -> Vec<PathBuf> {
 pub fn prepare_directories(unit: &str, user: &ServiceUser) -> Vec<String> {
     // The discovery service has its data beside the member's, and leaves the owner to the member.
     let shared = (unit == "etcd-discovery.service" && is_missing(DATA.as_ref())).then_some(&DATA);
-    let errors = owned_by(unit).iter().chain(shared).filter_map(|dir| {
+    let issuer =
+        (unit == "etcd.service" && is_missing(PKI.as_ref()) && is_missing(ISSUER_PKI.as_ref()))
+            .then(|| ServiceUser::named(Some("etcd-issuer"), None).ok());
+    let of_issuer = issuer.iter().flatten().map(|issuer| (&ISSUER_PKI, issuer));
+    let all = owned_by(unit).iter().chain(shared).map(|dir| (dir, user)).chain(of_issuer);
+    let errors = all.filter_map(|(dir, user)| {
         let error = io_error(&prepare(dir.as_ref(), user).err()?);
         Some(format!("cannot give {dir} to the user {}: {error}", user.name))
     });
@@ -53,10 +64,16 @@ pub fn prepare_directories(unit: &str, user: &ServiceUser) -> Vec<String> {
 }
 
 fn prepare(dir: &Path, user: &ServiceUser) -> io::Result<()> {
+    if is_missing(parent(dir)) {
+        fs::create_dir(parent(dir))?;
+        fs::set_permissions(parent(dir), Permissions::from_mode(0o755))?;
+    }
     if is_missing(dir) {
         DirBuilder::new().mode(MODE).create(dir)?;
-        chown(dir, Some(user.uid), Some(user.gid))?;
-    } else if is_to_be_taken(dir, user) {
+        return chown(dir, Some(user.uid), Some(user.gid));
+    }
+    let is_taken = is_to_be_taken(dir, user);
+    if is_taken {
         // chown(1) follows no link below the directory, and changes the directory itself last.
         let mut chown = Command::new("chown");
         let owner = format!("{}:{}", user.uid, user.gid);
@@ -66,9 +83,10 @@ fn prepare(dir: &Path, user: &ServiceUser) -> io::Result<()> {
             return Err(io::Error::other(said.lines().next().unwrap_or_default().to_owned()));
         }
     }
-    let is_loose = |found: fs::Metadata| found.uid() == user.uid && found.mode() & 0o777 != MODE;
-    // Others may be meant to read the certificates.
-    if dir != Path::new(PKI) && dir.metadata().is_ok_and(is_loose) {
+    // Any other mode is the administrator's choice, as for a reader of the logs. The member would
+    // refuse a data directory that is open.
+    let is_store = dir.join("member").is_dir() && dir.metadata()?.uid() == user.uid;
+    if is_store || (is_taken && dir != Path::new(PKI)) {
         fs::set_permissions(dir, Permissions::from_mode(MODE))?;
     }
     Ok(())
@@ -80,12 +98,16 @@ fn is_missing(dir: &Path) -> bool {
 }
 
 /// A link may lead to a directory that others use too, and root may keep the certificates on
-/// purpose. Those are taken only from the package's own user, or while they are empty.
+/// purpose. Those are taken only from the service's former user, or while they are empty.
 fn is_to_be_taken(dir: &Path, user: &ServiceUser) -> bool {
     let Ok(found) = dir.metadata() else { return false };
     let is_empty = || {
         fs::read_dir(dir).is_ok_and(|all| all.flatten().all(|it| it.file_name() == "lost+found"))
     };
     let is_exclusive = !dir.is_symlink() && dir != Path::new(PKI);
-    found.uid() != user.uid && (is_exclusive || is_empty() || is_packages_user(found.uid()))
+    let is_of_former_user = dir == Path::new(PKI)
+        && found.mode() & 0o777 == MODE
+        && fs::metadata(DATA).is_ok_and(|data| data.uid() == found.uid());
+    found.uid() != user.uid
+        && (is_of_former_user || is_exclusive || is_empty() || is_packages_user(found.uid()))
 }

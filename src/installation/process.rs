@@ -68,7 +68,10 @@ pub(crate) fn service_in(cgroups: &str) -> Option<&str> {
 /// The processes named `etcd` that run no subcommand.
 pub fn server_processes() -> Vec<u32> {
     let is_server = |process: &u32| {
-        let words = strings(*process, "cmdline").unwrap_or_default();
+        // Unlike the name, the command line of a process that is stuck in the kernel blocks its reader.
+        let name = fs::read_to_string(format!("/proc/{process}/comm")).unwrap_or_default();
+        let words = name.contains("etcd").then(|| strings(*process, "cmdline").ok());
+        let words = words.flatten().unwrap_or_default();
         words.first().is_some_and(|program| Path::new(program).ends_with("etcd"))
             && starts_server(words.get(1..).unwrap_or_default())
     };
@@ -77,7 +80,7 @@ pub fn server_processes() -> Vec<u32> {
 }
 
 /// Whether these arguments of `etcd` name no subcommand.
-pub(crate) fn starts_server(args: &[OsString]) -> bool {
+pub fn starts_server(args: &[OsString]) -> bool {
     args.first().is_none_or(|word| word.as_bytes().starts_with(b"-"))
 }
 

@@ -12,15 +12,14 @@ pub(crate) struct Route {
     pub(crate) target: PathBuf,
     /// The directories in which a name is looked up.
     pub(crate) passed: Vec<PathBuf>,
-    /// The users other than root who can redirect a link on the way.
-    redirectors: Vec<u32>,
+    /// Whether a user other than root has made a link on the way, to whatever that user likes.
+    pub(crate) may_be_planted: bool,
 }
 
 impl Route {
     pub(crate) fn to(path: &Path) -> Self {
         let mut rest = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-        let mut route =
-            Self { target: PathBuf::new(), passed: Vec::new(), redirectors: Vec::new() };
+        let mut route = Self { target: PathBuf::new(), passed: Vec::new(), may_be_planted: false };
         let mut links = 0;
         loop {
             let mut components = rest.components();
@@ -41,20 +40,13 @@ impl Route {
             }
             if let Some(target) = fs::read_link(&route.target).ok().filter(|_| links < MAX_LINKS) {
                 links += 1;
-                let link = route.target.symlink_metadata();
+                route.may_be_planted |=
+                    !route.target.symlink_metadata().is_ok_and(|it| it.uid() == 0);
                 route.target.pop();
-                let owners = [link, route.target.metadata()].into_iter().flatten();
-                route.redirectors.extend(owners.map(|it| it.uid()).filter(|uid| *uid != 0));
                 next = target.join(next);
             }
             rest = next;
         }
-    }
-
-    /// Whether a user may have planted a link, to make root give away what is not that user's.
-    pub(crate) fn may_be_planted(&self) -> bool {
-        let owner = self.target.metadata().ok().map(|found| found.uid());
-        self.redirectors.iter().any(|uid| Some(*uid) != owner)
     }
 }
 

@@ -66,7 +66,10 @@ impl ServiceUser {
             let none = CapabilitySet::empty();
             let sets = CapabilitySets { effective: none, permitted: none, inheritable: none };
             set_capabilities(None, sets).ok()?;
-            Some(access(format!("/proc/self/fd/{}", file.as_raw_fd()), wanted))
+            let link = format!("/proc/self/fd/{}", file.as_raw_fd());
+            // Some old kernels close this directory to a thread that has changed its user.
+            access(&link, Access::EXISTS).ok()?;
+            Some(access(&link, wanted))
         };
         std::thread::scope(|scope| scope.spawn(as_user).join().ok()?)
     }

@@ -67,7 +67,7 @@ pub enum ServerError {
         mode: u32,
     },
     /// The start has failed in a systemd unit that is denied a path or a port.
-    #[error("{source}. {denial}")]
+    #[error("{denial} (The start failed with: {source})")]
     Denied {
         /// Why the start has failed.
         source: Box<ServerError>,

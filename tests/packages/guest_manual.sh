@@ -30,7 +30,7 @@ back_to_installed() {
 is_sound_after() { # BLOCK
   is ActiveState active
   [ "$(stat -c %U "/proc/$(shows MainPID)")" = etcd ]
-  diff /dev/null <(find /var/lib/etcd -not -user etcd)
+  diff /dev/null <(find /var/lib/etcd/ -not -user etcd)
   [ "$(bare etcdctl put after "$1")" = OK ]
   if grep --quiet 'snapshot restore' "$1"; then
     # The data is that of the snapshot again.

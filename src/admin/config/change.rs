@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+use super::problems::Problems;
 use crate::args::Args;
 use crate::cert::context::{self, Context};
 use crate::error::CommandError;
@@ -86,7 +87,7 @@ fn apply(changes: &[Change<'_>], args: &Args, context: &Context) -> Result<Repor
         if paths.is_empty() {
             report.say("The command would not change any file.");
         }
-        warn_of_denial(&changed(&installation, changes), &mut report);
+        warn_of_problems(&changed(&installation, changes), &mut report);
         report.set("would_edit", paths.into());
         report.set("needs_restart", needs_restart(&installation).into());
         report.set("changed", false.into());
@@ -95,7 +96,7 @@ fn apply(changes: &[Change<'_>], args: &Args, context: &Context) -> Result<Repor
     report.steps(&make(&installation, changes)?);
     let after = installation.read_again().map_err(CommandError::Failed)?;
     report.set("needs_restart", needs_restart(&after).into());
-    warn_of_denial(&after, &mut report);
+    warn_of_problems(&after, &mut report);
     if edits.is_empty() {
         report.say("None of the member's configuration files contains that setting.");
     }
@@ -104,10 +105,10 @@ fn apply(changes: &[Change<'_>], args: &Args, context: &Context) -> Result<Repor
     Ok(report)
 }
 
-/// It is no error, because scripts change the setting first and the unit afterwards.
-fn warn_of_denial(on: &Installation, report: &mut Report) {
-    if let Some(denial) = on.denial() {
-        report.warn(denial.to_string());
+/// These are no errors, because scripts change one setting, file or drop-in after the other.
+fn warn_of_problems(on: &Installation, report: &mut Report) {
+    if on.can_find_denial() {
+        Problems::of(on).errors.into_iter().for_each(|error| report.warn(error));
     }
 }
 

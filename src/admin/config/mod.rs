@@ -2,13 +2,13 @@
 //! Neither starts a server or writes anything.
 
 pub(crate) mod change;
+mod problems;
 pub(crate) mod setup;
 
 use std::ffi::{OsStr, OsString};
 use std::fmt::Write as _;
 
 use crate::key_advice::advise_for;
-use crate::preflight::settings::loose_directories;
 use etcd_base::memory;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::phrase::Phrase;
@@ -17,8 +17,8 @@ use etcd_config::{
 };
 use etcd_installation::{Installation, Starter};
 use etcd_net::transport::Material;
-use etcd_pki::certs::Layout;
 use etcd_storage::datadir;
+use problems::{Problems, denials};
 
 const USAGE: &str = "\
 Usage:
@@ -151,35 +151,13 @@ fn has_environment_file(service: &Installation, path: &str) -> bool {
 }
 
 fn check_service(service: &Installation) -> Exit {
-    advise_for(service);
-    let mut warnings = Vec::new();
-    let mut errors = denials(service);
-    errors.extend(service.launch.unknown_settings());
-    warnings.extend(service.unit().and_then(|unit| unit.wrapper.clone()));
-    match service.load() {
-        Ok(Loaded { config, warnings: of_settings, .. }) => {
-            warnings.extend(of_settings.into_iter().filter(|it| !errors.contains(it)));
-            // The first start creates them.
-            let is_due = service.pki_dir().is_some_and(|dir| !Layout::of(&dir).root().exists());
-            if !is_due {
-                certificates(&config, &mut errors, &mut warnings);
-            }
-            errors.extend(loose_directories(&config));
-            errors.extend(key_file_error(config.encryption));
-        }
-        Err(exit) => errors.extend(exit.reasons().iter().map(ToString::to_string)),
-    }
+    let Problems { errors, warnings } = Problems::of(service);
     let checked = if service.can_find_denial() {
         "the service may use its files and ports"
     } else {
         "the sandbox and the owners were not checked (see the manual's reference/sandbox.md)"
     };
     verdict("etcd.service", checked, &errors, &warnings)
-}
-
-fn denials(service: &Installation) -> Vec<String> {
-    let denial = service.denial().map(|denial| denial.to_string());
-    service.private_tmp_errors().into_iter().chain(denial).collect()
 }
 
 /// `checked` is a clause about what else holds if there are no errors.

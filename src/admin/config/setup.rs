@@ -43,8 +43,9 @@ fn run(args: &Args, _: &Context) -> Result<Report, CommandError> {
     let denial = Installation::of_found(&service).map_err(CommandError::Failed)?.denial();
     let denial = denial.map(|denial| denial.to_string());
     if let Some(ServiceUser { uid, .. }) = user {
-        let text = denial.as_deref().unwrap_or_default();
-        errors.extend(last_start::write_denial(unit, text, uid).err());
+        // systemd also says so after harmless changes, so this is shown only if the start fails.
+        let text = denial.clone().or_else(|| systemctl::pending_reload(unit)).unwrap_or_default();
+        errors.extend(last_start::write_denial(unit, &text, uid).err());
         errors.extend(service.publish(uid).err());
     }
     for error in errors.into_iter().chain(denial) {

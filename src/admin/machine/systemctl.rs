@@ -50,6 +50,16 @@ pub(crate) fn properties<const N: usize>(
     }))
 }
 
+/// A sentence with the cure, if systemd has not loaded the present files of a unit.
+pub(crate) fn pending_reload(unit: &str) -> Option<String> {
+    let [is_needed] = properties(unit, ["NeedDaemonReload"]).ok()?;
+    (is_needed? == "yes").then(|| {
+        format!(
+            "systemd has not loaded the changed files of {unit}: run `systemctl daemon-reload`."
+        )
+    })
+}
+
 /// Whether the member has finished starting. It may still lack a quorum.
 pub(crate) fn is_active() -> bool {
     is_booted() && run("systemctl", &["is-active", "etcd.service"]).is_ok()

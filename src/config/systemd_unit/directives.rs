@@ -35,6 +35,11 @@ impl Directives {
         self.value(key).is_some_and(|it| !off.iter().any(|word| it.eq_ignore_ascii_case(word)))
     }
 
+    /// The number of lines of a list.
+    pub fn count(&self, key: &str) -> usize {
+        self.list(&[key]).len()
+    }
+
     /// The items of a list that has any of these names.
     pub fn items(&self, keys: &[&str]) -> Vec<String> {
         self.list(keys).into_iter().flat_map(|it| words(&it.value)).collect()
@@ -98,6 +103,14 @@ fn specifiers(unit: &str, text: &str) -> String {
         let part =
             part.replace("%H", &host).replace("%l", host.split('.').next().unwrap_or_default());
         let part = part.replace("%p", stem).replace("%N", stem).replace("%n", unit);
+        let bases = [
+            ("%S", "/var/lib"),
+            ("%L", "/var/log"),
+            ("%t", "/run"),
+            ("%E", "/etc"),
+            ("%C", "/var/cache"),
+        ];
+        let part = bases.iter().fold(part, |part, (name, base)| part.replace(name, base));
         if part.contains("%m") { part.replace("%m", machine().trim()) } else { part }
     });
     parts.collect::<Vec<_>>().join("%")

@@ -27,11 +27,20 @@ impl Cure {
         add(&mut self.lines, line.into());
     }
 
+    /// With the minus sign, the unit still starts after the path has been removed.
     pub(super) fn path_line(&mut self, key: &str, path: &Path) {
         let path = path.to_string_lossy().replace('%', "%%");
-        let escaped = path.replace('\\', r"\\").replace('"', "\\\"");
-        let is_plain = escaped == path && !path.contains([' ', '\'']);
-        self.line(if is_plain { format!("{key}={path}") } else { format!("{key}=\"{escaped}\"") });
+        self.line(match path.contains([' ', '\'', '"']) {
+            true => format!("{key}=\"-{}\"", path.replace('"', "\\\"")),
+            false => format!("{key}=-{path}"),
+        });
+    }
+
+    pub(super) fn stop(&mut self, unit: &str) {
+        let stop = format!("systemctl stop {unit}");
+        if !self.commands.contains(&stop) {
+            self.commands.insert(0, stop);
+        }
     }
 
     /// Lets the unit write below `dir` by the directive `key`.
@@ -66,6 +75,9 @@ impl Cure {
             let echoes: String = lines.iter().map(echo).collect();
             commands.push(format!("mkdir -p {}", shell_path(parent(drop_in))));
             commands.push(format!("(echo '[Service]'{echoes}) >>{}", shell_path(drop_in)));
+        }
+        // A drop-in that names another user may not be loaded yet.
+        if !lines.is_empty() || commands.iter().any(|it| it.starts_with("chown")) {
             commands.push("systemctl daemon-reload".to_owned());
         }
         if !settings.is_empty() {

@@ -1,28 +1,24 @@
-//! Compares one need with the sandbox, and with the owners and modes on the way.
+//! Compares one need with the sandbox.
 
-use std::fs::{self, Metadata};
-use std::os::unix::fs::MetadataExt;
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::Access;
-use rustix::io::Errno;
 
 use super::cure::Cure;
+use super::modes::{FILL, describe};
 use super::needs::{Need, Use};
-use super::sandbox::{Hidden, Sandbox, is_whole_home};
+use super::sandbox::{Hidden, Sandbox, is_top, is_whole_home};
 use crate::ServiceUser;
 use crate::directories::is_packages;
 use crate::route::Route;
-use crate::service_user::{group_name, is_packages_user, user_name};
 use etcd_base::files::parent;
-use etcd_base::types::shell::{shell_path, shell_word};
 
+/// The first systemd with `BindPaths=`.
+const BIND_PATHS: u32 = 233;
 /// The first systemd with `ProtectHome=tmpfs`, which can reveal a single directory.
 const HOME_AS_TMPFS: u32 = 238;
-/// Higher IDs are those of people's groups, which no service should join.
-const MAX_SYSTEM_GROUP: u32 = 999;
 const BIND_SERVICE: &str = "CAP_NET_BIND_SERVICE";
-const FILL: Access = Access::READ_OK.union(Access::WRITE_OK).union(Access::EXEC_OK);
 /// The programs that people put before etcd, and their system calls in the group `@resources`.
 const PRIORITY_PROGRAMS: [(&str, &str); 4] = [
     ("ionice", "ioprio_set"),
@@ -35,8 +31,10 @@ const PRIORITY_PROGRAMS: [(&str, &str); 4] = [
 pub(super) struct Examiner<'a> {
     pub(super) sandbox: Sandbox<'a>,
     pub(super) user: ServiceUser,
-    /// Set for a unit that works in the member's directories.
+    pub(super) unit: String,
+    /// `None` for the member itself.
     pub(super) members_user: Option<ServiceUser>,
+    pub(super) may_follow_member: bool,
     /// The directories that the user will own with all their contents, by the setup or by the cure.
     pub(super) prepared: Vec<PathBuf>,
     pub(super) systemd_version: fn() -> u32,
@@ -90,7 +88,9 @@ impl Examiner<'_> {
         if self.sandbox.provides(&route.target) || (is_read && !route.target.exists()) {
             return Vec::new();
         }
-        if !route.may_be_planted() {
+        let is_odd =
+            route.target.to_string_lossy().contains(|it: char| it.is_control() || it == '\\');
+        if !route.may_be_planted && !is_odd {
             return self.examine(&need.usage, &route);
         }
         let kept = (std::mem::take(&mut self.cure), self.user.clone(), self.prepared.clone());
@@ -98,11 +98,33 @@ impl Examiner<'_> {
         (self.cure, self.user, self.prepared) = kept;
         if !reasons.is_empty() {
             self.cure.instruct(format!(
-                "{} leads to {} through a link that the target's owner does not control. If that \
-                 is intended, put the real path into the settings.",
-                need.path.display(),
-                route.target.display()
+                "There is no command for {}, because it has a link that does not belong to root, \
+                 or an unusual character. Put a real, plain path into the settings.",
+                need.path.display()
             ));
+        }
+        // Another user may have chosen these names.
+        let escaped = |reason: &String| reason.escape_debug().to_string().replace('`', "'");
+        reasons.iter().map(escaped).collect()
+    }
+
+    /// What systemd itself would refuse. `created` are the paths that a cure or the unit creates.
+    pub(super) fn unit_file(&mut self, created: &[PathBuf]) -> Vec<String> {
+        let directives = self.sandbox.0;
+        let mut reasons = Vec::new();
+        if directives.count("ExecStart") > 1 && directives.value("Type") != Some("oneshot") {
+            reasons.push("it has more than one ExecStart=".to_owned());
+            self.cure.instruct("In the drop-in, put an empty ExecStart= line before the new one.");
+        }
+        for (key, path) in self.sandbox.required_paths() {
+            let is_created = created.iter().chain(&self.prepared).any(|it| it.starts_with(&path));
+            if !path.exists() && !is_created {
+                reasons.push(format!("{key}= names {}, which does not exist", path.display()));
+                self.cure.instruct(format!(
+                    "Mount its disk, or remove that path from the drop-in that `systemctl cat {}` shows.",
+                    self.unit
+                ));
+            }
         }
         reasons
     }
@@ -125,14 +147,12 @@ impl Examiner<'_> {
                 return vec![format!("InaccessiblePaths= hides {}", closed.display())];
             }
             // The unit can write there. It refuses to, with a cure, where the files must last.
-            Some(Hidden::Temporary)
-                if *usage == Use::Fill || (is_written && is_whole_home(dir)) =>
-            {
+            Some(Hidden::Temporary) if *usage == Use::Fill || (is_written && is_top(dir)) => {
                 return reasons;
             }
             Some(Hidden::Temporary) => {
                 reasons.push("PrivateTmp=true hides /tmp and /var/tmp".to_owned());
-                top = Some(self.bind(usage, target, dir));
+                top = self.reveal_tmp(usage, target, dir);
             }
             Some(Hidden::Home(value)) => {
                 reasons.push(format!("ProtectHome={value} hides the home directories"));
@@ -151,13 +171,13 @@ impl Examiner<'_> {
         }
         reasons.extend(match usage {
             Use::Enter if !real.exists() && !self.is_prepared(&real) => {
-                self.cure.instruct(format!("Mount the disk that holds {}.", real.display()));
-                Some(format!("{} does not exist", real.display()))
+                let shown = real.display();
+                Some(format!("{shown} does not exist (if its disk is not mounted, mount it)"))
             }
             Use::Enter => self.pass(&real),
             Use::Run | Use::Read | Use::ReadKey => self.read(&real, usage),
-            Use::Fill => self.fill(&real, hidden.is_none()),
-            Use::Socket => self.fill(parent(&real), false),
+            Use::Fill => self.fill(&real, None, hidden.is_none()),
+            Use::Socket => self.fill(parent(&real), None, false),
             Use::Log { is_rotated, .. } => self.append(&real, *is_rotated),
         });
         if let Some(directive) = self.sandbox.read_only_by(target)
@@ -175,9 +195,9 @@ impl Examiner<'_> {
         let is_read_only = self.sandbox.read_only_by(target);
         if *usage == Use::Socket
             && parent(dir) == Path::new("/run")
-            && (!dir.exists() || (is_read_only.is_some() && is_own(dir)))
+            && (!dir.exists() || (is_read_only.is_some() && self.is_own(dir, None)))
         {
-            self.cure.path_line("RuntimeDirectory", dir.file_name()?.as_ref());
+            self.cure.line(format!("RuntimeDirectory={}", dir.file_name()?.display()));
             self.cure.cost(format!("systemd creates {} at each start", dir.display()));
             return Some(vec![format!("the unit has no RuntimeDirectory= for {}", dir.display())]);
         }
@@ -189,7 +209,8 @@ impl Examiner<'_> {
             Use::Fill | Use::Socket => (None, None),
             Use::Enter | Use::Run | Use::Read | Use::ReadKey => return None,
         };
-        if is_own(dir) || self.sandbox.bind(target).is_some() {
+        let log = matches!(usage, Use::Log { .. }).then_some(target);
+        if self.is_own(dir, log) || is_packages(dir) || self.sandbox.bind(target).is_some() {
             return None;
         }
         let found = dir.metadata().ok()?;
@@ -203,7 +224,8 @@ impl Examiner<'_> {
         let is_closed =
             self.denies(FILL, dir) && file.is_none_or(|it| self.denies(Access::WRITE_OK, it));
         // A directory that the user can fill is the administrator's choice, and may be opened.
-        let is_given = !self.denies(FILL, dir) && !is_whole_home(dir);
+        let is_given =
+            !self.denies(FILL, dir) && !is_top(dir) && (self.user.uid != 0 || log.is_none());
         if is_given || (blocked.is_none() && !is_closed) {
             return None;
         }
@@ -230,6 +252,15 @@ impl Examiner<'_> {
         dir.to_owned()
     }
 
+    fn reveal_tmp(&mut self, usage: &Use, target: &Path, dir: &Path) -> Option<PathBuf> {
+        if (self.systemd_version)() >= BIND_PATHS {
+            return Some(self.bind(usage, target, dir));
+        }
+        self.cure.line("PrivateTmp=false");
+        self.cure.cost("the service shares /tmp and /var/tmp with other programs");
+        None
+    }
+
     fn reveal_home(&mut self, usage: &Use, target: &Path, dir: &Path) -> Option<PathBuf> {
         if (self.systemd_version)() >= HOME_AS_TMPFS {
             self.cure.line("ProtectHome=tmpfs");
@@ -247,162 +278,4 @@ impl Examiner<'_> {
         // All versions of systemd know this name of `ReadWritePaths=`.
         self.cure.open("ReadWriteDirectories", dir);
     }
-
-    fn pass(&mut self, dir: &Path) -> Option<String> {
-        let found = dir.metadata().ok().filter(|_| self.denies(Access::EXEC_OK, dir))?;
-        let is_services = is_packages(dir) || is_packages_user(found.uid());
-        if self.follow_member(dir, &found) {
-            return Some(describe(dir, &found));
-        }
-        if is_services {
-            self.take(dir);
-        } else if !self.join_group(&found, 0o010) {
-            let (class, whom) = match self.user.is_in(found.gid()) {
-                true => ('g', "the directory's group"),
-                false => ('o', "every user"),
-            };
-            self.cure.run(format!("chmod {class}+x {}", shell_path(dir)));
-            self.cure.cost(format!("{whom} can pass through {}, but not list it", dir.display()));
-        }
-        Some(describe(dir, &found))
-    }
-
-    fn read(&mut self, file: &Path, usage: &Use) -> Option<String> {
-        let (access, bits, letters) = match usage {
-            Use::Run => (Access::EXEC_OK, 0o010, "rx"),
-            _ => (Access::READ_OK, 0o040, "r"),
-        };
-        let found = file.metadata().ok().filter(|_| self.denies(access, file))?;
-        let shown = shell_path(file);
-        let name = shell_word(&self.user.name);
-        if self.join_group(&found, bits) {
-            return Some(describe(file, &found));
-        }
-        if found.uid() == self.user.uid {
-            self.cure.run(format!("chmod u+{letters} {shown}"));
-        } else if is_packages_user(found.uid()) || (*usage == Use::ReadKey && found.uid() == 0) {
-            self.cure.run(format!("chown {name} {shown}"));
-            self.cure.cost(format!("{} belongs to {name}", file.display()));
-        } else {
-            let group = shell_word(&group_name(self.user.gid));
-            self.cure.run(format!("chgrp {group} {shown} && chmod g+{letters} {shown}"));
-            self.cure.cost(format!("the group {group} can read {}", file.display()));
-        }
-        Some(describe(file, &found))
-    }
-
-    fn fill(&mut self, dir: &Path, may_create: bool) -> Option<String> {
-        let shown = dir.display();
-        let Ok(found) = dir.metadata() else {
-            let above = dir.ancestors().find(|it| it.exists() || self.is_prepared(it))?;
-            let can_create =
-                !self.denies(FILL, above) && self.sandbox.read_only_by(above).is_none();
-            if above == dir || (may_create && can_create) {
-                return None;
-            }
-            let (user, group) =
-                (shell_word(&self.user.name), shell_word(&group_name(self.user.gid)));
-            self.cure.run(format!("install -d -o {user} -g {group} -m 700 {}", shell_path(dir)));
-            self.cure.instruct(format!("If the disk of {shown} is not mounted, mount it first."));
-            return Some(format!("{shown} does not exist"));
-        };
-        if self.user.may(FILL, dir) == Some(Err(Errno::ROFS)) {
-            self.cure.instruct(format!("Check the disk of {shown}, and mount it for writing."));
-            return Some("its file system is mounted read-only".to_owned());
-        }
-        if !self.denies(FILL, dir) {
-            return None;
-        }
-        if self.follow_member(dir, &found) {
-            return Some(describe(dir, &found));
-        }
-        if is_own(dir) {
-            self.take(dir);
-        } else {
-            self.cure.instruct(format!("Let the user {} write {shown}.", self.user.name));
-        }
-        Some(describe(dir, &found))
-    }
-
-    fn append(&mut self, file: &Path, is_rotated: bool) -> Option<String> {
-        let Ok(found) = file.metadata() else { return self.fill(parent(file), is_rotated) };
-        let of_dir =
-            if is_rotated { self.fill(parent(file), true) } else { self.pass(parent(file)) };
-        if of_dir.is_some() || !self.denies(Access::WRITE_OK, file) {
-            return of_dir;
-        }
-        let owner = shell_word(&self.user.as_owner());
-        self.cure.run(format!("chown -h {owner} {}", shell_path(file)));
-        Some(describe(file, &found))
-    }
-
-    fn take(&mut self, dir: &Path) {
-        let (owner, shown) = (shell_word(&self.user.as_owner()), shell_path(dir));
-        self.cure.run(format!("chown -R {owner} {shown} && chmod 700 {shown}"));
-        self.cure.cost(format!("only {} can use {}", self.user.name, dir.display()));
-        self.prepared.push(dir.to_owned());
-    }
-
-    /// To take a directory of the member's would stop the member.
-    fn follow_member(&mut self, dir: &Path, found: &Metadata) -> bool {
-        let is_members = |it: &ServiceUser| it.uid == found.uid() && it.uid != self.user.uid;
-        let member = self.members_user.clone().filter(|it| is_members(it) && is_packages(dir));
-        let Some(member) = member else { return false };
-        self.cure.line(format!("User={}", member.name));
-        self.cure.line(format!("Group={}", group_name(member.gid)));
-        self.cure.cost(format!("the service runs as {}, like the member", member.name));
-        self.user = member;
-        true
-    }
-
-    /// Joins a system group such as `ssl-cert`, if that has these bits of the mode.
-    fn join_group(&mut self, found: &Metadata, bits: u32) -> bool {
-        let gid = found.gid();
-        let helps = found.mode() & bits == bits && found.uid() != self.user.uid;
-        if !helps || !(1..=MAX_SYSTEM_GROUP).contains(&gid) || self.user.is_in(gid) {
-            return false;
-        }
-        let group = group_name(gid);
-        self.cure.line(format!("SupplementaryGroups={group}"));
-        self.cure.cost(format!("the service can use all files of the group {group}"));
-        self.user.groups.push(gid);
-        true
-    }
-
-    fn is_prepared(&self, path: &Path) -> bool {
-        self.prepared.iter().any(|dir| path.starts_with(dir))
-    }
-
-    fn denies(&self, access: Access, path: &Path) -> bool {
-        !self.is_prepared(path)
-            && !self.sandbox.has("CAP_DAC_OVERRIDE", self.user.uid == 0)
-            && self.user.may(access, path) == Some(Err(Errno::ACCESS))
-    }
-}
-
-/// Whether `dir` holds only what is etcd's, so that it may be given away with its contents.
-fn is_own(dir: &Path) -> bool {
-    let is_etcds = |name: &str| {
-        name == "lost+found"
-            || name.contains(".log")
-            || (name.starts_with("etcd-") && name.contains(".db"))
-    };
-    let holds_only_etcds = |entries: fs::ReadDir| {
-        entries.flatten().all(|entry| is_etcds(&entry.file_name().to_string_lossy()))
-    };
-    !is_whole_home(dir)
-        && (is_packages(dir)
-            || ["member", "STORE", "issuer.json"].iter().any(|mark| dir.join(mark).exists())
-            || fs::read_dir(dir).is_ok_and(holds_only_etcds)
-            || dir.metadata().is_ok_and(|found| is_packages_user(found.uid())))
-}
-
-fn describe(path: &Path, found: &Metadata) -> String {
-    format!(
-        "{} belongs to {}:{} and has mode {:04o}",
-        path.display(),
-        user_name(found.uid()),
-        group_name(found.gid()),
-        found.mode() & 0o7777
-    )
 }

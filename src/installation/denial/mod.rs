@@ -3,20 +3,23 @@
 
 mod cure;
 mod examiner;
+mod modes;
 mod needs;
 mod sandbox;
 #[cfg(test)]
 mod tests;
 
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::directories::to_be_prepared;
+use crate::route::resolve;
 use crate::service_user::{group_id, output};
 use crate::{Installation, ServiceUser};
 use cure::Cure;
 use etcd_config::{Directives, UnitSettings};
 use examiner::Examiner;
+use needs::Use;
 pub(crate) use sandbox::Sandbox;
 
 /// Everything that one unit is denied.
@@ -48,6 +51,14 @@ impl Installation {
             && Path::new("/run/systemd/system").is_dir()
     }
 
+    /// Whether the next start of this unit changes the owner of one of the package's directories.
+    pub fn awaits_setup(&self) -> bool {
+        let unit = self.unit().filter(|_| self.can_find_denial());
+        unit.is_some_and(|unit| {
+            user_of(&unit.directives).is_ok_and(|user| !prepared(unit, &user).is_empty())
+        })
+    }
+
     /// What the next start of this unit will be denied.
     pub fn denial(&self) -> Option<Denial> {
         let unit = self.unit().filter(|_| self.can_find_denial())?;
@@ -73,11 +84,12 @@ fn find(
             return Some(Denial { unit: name, causes, command: None, remarks });
         }
     };
-    let is_set_up = directives.items(&["Wants"]).iter().any(|it| it.starts_with("etcd-setup@"));
-    let members_unit = member.filter(|_| needs::shares_members_files(&name));
+    let members_unit = member.filter(|_| needs::is_helper(&name));
     let mut examiner = Examiner {
-        prepared: if is_set_up { to_be_prepared(&name, &user) } else { Vec::new() },
+        prepared: prepared(unit, &user),
         members_user: members_unit.and_then(|it| user_of(&it.unit()?.directives).ok()),
+        may_follow_member: name != "etcd-issuer.service",
+        unit: name.clone(),
         user,
         sandbox,
         systemd_version,
@@ -90,6 +102,8 @@ fn find(
             causes.push(format!("{name} cannot {action}, because {}.", reasons.join(", and ")));
         }
     };
+    let created = needs.paths.iter().filter(|it| it.usage == Use::Fill).map(|it| resolve(&it.path));
+    deny("start".to_owned(), examiner.unit_file(&created.collect::<Vec<_>>()));
     for need in &needs.paths {
         deny(need.action(), examiner.path(need));
     }
@@ -101,6 +115,12 @@ fn find(
     }
     let (command, remarks) = examiner.cure.finish(&unit.service.drop_in("zz-allow.conf"));
     (!causes.is_empty()).then_some(Denial { unit: name, causes, command, remarks })
+}
+
+fn prepared(unit: &UnitSettings, user: &ServiceUser) -> Vec<PathBuf> {
+    let is_set_up =
+        unit.directives.items(&["Wants"]).iter().any(|it| it.starts_with("etcd-setup@"));
+    if is_set_up { to_be_prepared(&unit.service.name(), user) } else { Vec::new() }
 }
 
 fn user_of(directives: &Directives) -> Result<ServiceUser, String> {

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::directories::{ISSUER_PKI, LOGS};
+use crate::process::starts_server;
 use crate::{Installation, links_in};
 use etcd_base::files::parent;
 use etcd_base::types::shell::shell_word;
@@ -54,9 +55,9 @@ pub(super) struct Needs<'a> {
     pub(super) program: Option<PathBuf>,
 }
 
-/// Whether the unit works in the member's directories, and so needs the member's user.
-pub(super) fn shares_members_files(unit: &str) -> bool {
-    ["etcd-backup.service", "etcd-renew.service", "etcd-discovery.service"].contains(&unit)
+pub(super) fn is_helper(unit: &str) -> bool {
+    let helpers = ["archive", "backup", "discovery", "issuer", "renew"];
+    helpers.iter().any(|name| unit == format!("etcd-{name}.service"))
 }
 
 pub(super) fn of<'a>(
@@ -83,7 +84,9 @@ pub(super) fn of<'a>(
         }
         "etcd-issuer.service" => needs.of_issuer(),
         _ if on.has_known_settings() => {
-            let config = on.load().map_or_else(|_| on.launch.load_unchecked(), |it| it.config);
+            // A full load would take the data directory from the member file, which the user writes.
+            let discovery = (!starts_server(&on.launch.args)).then(|| on.load().ok()).flatten();
+            let config = discovery.map_or_else(|| on.launch.load_unchecked(), |it| it.config);
             needs.of_server(&config, unit);
         }
         _ => {}
@@ -101,7 +104,10 @@ impl Needs<'_> {
     ) {
         for (path, usage) in paths.into_iter().zip(std::iter::repeat(usage)) {
             let path = self.on.absolute(path.as_ref());
-            if !self.paths.iter().any(|known| known.path == path && known.usage == usage) {
+            let has_specifier = path.to_string_lossy().contains('%');
+            let is_known =
+                self.paths.iter().any(|known| known.path == path && known.usage == usage);
+            if !has_specifier && !is_known {
                 self.paths.push(Need { what, setting: setting.to_owned(), path, usage });
             }
         }

@@ -7,6 +7,9 @@ use etcd_config::Directives;
 
 const HOMES: [&str; 3] = ["/home", "/root", "/run/user"];
 const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
+const WRITABLE: &[&str] = &["ReadWritePaths", "ReadWriteDirectories"];
+const READ_ONLY: &[&str] = &["ReadOnlyPaths", "ReadOnlyDirectories"];
+const INACCESSIBLE: &[&str] = &["InaccessiblePaths", "InaccessibleDirectories"];
 /// The directories that systemd creates for a unit, and where.
 const PROVIDED: [(&str, &str); 4] = [
     ("RuntimeDirectory", "/run"),
@@ -71,7 +74,7 @@ impl<'a> Sandbox<'a> {
     }
 
     pub(super) fn hides(&self, path: &Path) -> Option<Hidden> {
-        if let Some(dir) = self.nearest(&["InaccessibleDirectories", "InaccessiblePaths"], path) {
+        if let Some(dir) = self.nearest(INACCESSIBLE, path) {
             return Some(Hidden::Inaccessible(dir));
         }
         let home = self.home_protection(path).filter(|value| match *value {
@@ -85,8 +88,8 @@ impl<'a> Sandbox<'a> {
 
     /// The directive that makes `path` read-only. The deepest mount decides.
     pub(super) fn read_only_by(&self, path: &Path) -> Option<String> {
-        let writable = self.nearest(&["ReadWriteDirectories", "ReadWritePaths"], path);
-        let read_only = self.nearest(&["ReadOnlyDirectories", "ReadOnlyPaths"], path);
+        let writable = self.nearest(WRITABLE, path);
+        let read_only = self.nearest(READ_ONLY, path);
         let named = |key: &str, dir: PathBuf| (Some(format!("{key}={}", dir.display())), dir);
         let mounts = [
             self.protected(path),
@@ -98,6 +101,20 @@ impl<'a> Sandbox<'a> {
             writable.map(|dir| (None, dir)),
         ];
         mounts.into_iter().flatten().max_by_key(|(_, dir)| dir.as_os_str().len())?.0
+    }
+
+    /// The paths without which systemd cannot set the sandbox up, each with its directive.
+    pub(super) fn required_paths(&self) -> Vec<(&'static str, PathBuf)> {
+        let lists: [&[&str]; 5] =
+            [WRITABLE, READ_ONLY, INACCESSIBLE, &["BindPaths"], &["BindReadOnlyPaths"]];
+        let items = lists.into_iter().flat_map(|keys| {
+            self.0.items(keys).into_iter().filter_map(move |item| {
+                let path =
+                    item.split(':').next().filter(|it| it.starts_with('/') && !it.contains('%'))?;
+                Some((*keys.first()?, resolve(path.as_ref())))
+            })
+        });
+        items.filter(|(_, path)| !self.provides(path)).collect()
     }
 
     /// Whether a process of the unit has a capability.
@@ -137,10 +154,13 @@ impl<'a> Sandbox<'a> {
     }
 }
 
-/// Whether `dir` is all of a home or of a temporary directory, which no cure may expose.
+/// Whether `dir` is shared by all users, or is root's home. No cure exposes it.
+pub(super) fn is_top(dir: &Path) -> bool {
+    HOMES.iter().chain(&TEMPORARY).any(|top| resolve(top.as_ref()) == dir)
+}
+
 pub(super) fn is_whole_home(dir: &Path) -> bool {
-    let is = |whole: &&str| resolve(whole.as_ref()) == dir;
-    HOMES.iter().chain(&TEMPORARY).any(is) || dir.parent() == Some(&resolve("/home".as_ref()))
+    is_top(dir) || dir.parent() == Some(&resolve("/home".as_ref()))
 }
 
 fn is_below(path: &Path, dirs: &[&str]) -> bool {

@@ -36,7 +36,7 @@ fn only_the_directory_that_is_read_only_is_opened() {
         strict("").unwrap(),
         "etcd.service cannot write the data directory DIR/data (data-dir), because \
          ProtectSystem=strict makes DIR/data read-only. To fix this, run `mkdir -p \
-         DIR/etcd.service.d && (echo '[Service]'; echo 'ReadWriteDirectories=DIR/data') \
+         DIR/etcd.service.d && (echo '[Service]'; echo 'ReadWriteDirectories=-DIR/data') \
          >>DIR/etcd.service.d/zz-allow.conf && systemctl daemon-reload`, and restart etcd.service. \
          After that, the sandbox lets the service write below DIR/data."
     );
@@ -66,9 +66,12 @@ fn the_deepest_directive_decides() {
 fn a_home_directory_is_revealed_as_narrowly_as_systemd_can() {
     let lines = format!("{STRICT}Environment=ETCD_DATA_DIR=/home/nobody-here/etcd");
     let new = denial(&lines, || 238).unwrap();
-    assert!(new.contains("'ProtectHome=tmpfs'; echo 'BindPaths=/home/nobody-here/etcd')"), "{new}");
+    assert!(
+        new.contains("'ProtectHome=tmpfs'; echo 'BindPaths=-/home/nobody-here/etcd')"),
+        "{new}"
+    );
     let old = denial(&lines, || 219).unwrap();
-    assert!(old.contains("'ProtectHome=read-only'; echo 'ReadWriteDirectories=/home/"), "{old}");
+    assert!(old.contains("'ProtectHome=read-only'; echo 'ReadWriteDirectories=-/home/"), "{old}");
     assert!(
         old.contains("can read in all home directories") && old.contains("install -d"),
         "{old}"
@@ -87,4 +90,22 @@ fn a_priority_program_gets_its_system_call_alone() {
                  SystemCallFilter=~@privileged @resources\n";
     assert!(strict(lines).unwrap().contains("echo 'SystemCallFilter=ioprio_set'"));
     assert_eq!(strict(&format!("{lines}SystemCallFilter=ioprio_set")), None);
+}
+
+#[test]
+fn what_systemd_would_refuse_is_named() {
+    assert!(
+        strict("ReadWritePaths=DIR\nExecStart=etcd --name a").unwrap().contains("one ExecStart=")
+    );
+    assert_eq!(strict("ReadWritePaths=DIR -/gone"), None);
+    assert!(strict("ReadWritePaths=DIR /gone").unwrap().contains("ReadWritePaths= names /gone"));
+}
+
+#[test]
+fn a_link_of_the_services_user_gets_no_command() {
+    let dir = tempfile::tempdir().unwrap();
+    let link = dir.path().join("data");
+    std::os::unix::fs::symlink("/srv/a\nExecStartPre=+`b`", &link).unwrap();
+    let text = strict(&format!("Environment=ETCD_DATA_DIR={}", link.display())).unwrap();
+    assert!(text.contains("no command") && !text.contains(['\n', '`']), "{text}");
 }

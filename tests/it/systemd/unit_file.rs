@@ -264,10 +264,11 @@ const NEWER: &[(u32, &[&str])] = &[
     (233, &["RestrictNamespaces", "SystemCallFilter"]),
     (235, &["LockPersonality", "KeyringMode"]),
     (239, &["PrivateMounts"]),
+    (240, &["Environment"]),
     (242, &["ProtectHostname", "RestrictSUIDSGID"]),
     (244, &["ProtectKernelLogs"]),
     (245, &["ProtectClock"]),
-    (247, &["ProtectProc", "ProcSubset", "Environment"]),
+    (247, &["ProtectProc", "ProcSubset"]),
     (248, &["PrivateIPC"]),
 ];
 
@@ -302,7 +303,8 @@ fn a_newer_systemd_is_given_all_that_it_knows_and_no_more() {
             let added: BTreeSet<&str> = settings(added).into_iter().map(|(key, _)| key).collect();
             assert!(added.is_subset(&known), "{unit} on {version}: {added:?}");
             for key in known.difference(&added) {
-                let is_exempt = (unit, *key) == ("etcd-pki.service", "PrivateUsers");
+                let is_exempt = *key == "Environment" && version < 247 && unit != "etcd.service"
+                    || (unit, *key) == ("etcd-pki.service", "PrivateUsers");
                 assert!(is_exempt, "{unit} on {version} lacks {key}");
             }
             assert_eq!(values(&text, "ProtectSystem"), ["full", "strict"], "{unit}");

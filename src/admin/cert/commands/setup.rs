@@ -10,6 +10,7 @@ use crate::report::Report;
 use etcd_command::Command;
 use etcd_command::go_flags::parse;
 use etcd_config::Config;
+use etcd_installation::starts_server;
 use etcd_pki::certs::{CertError, Layout, Pki, Side, separate_cas};
 use etcd_pki::issuer::Addresses;
 use etcd_storage::datadir::passed_crl_file;
@@ -44,6 +45,10 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let dir = context::service_layout(args, &of_service)?.dir().to_owned();
     let mut report = Report::default();
     report.set("changed", false.into());
+    if !starts_server(&service.launch.args) {
+        report.say("etcd.service runs no member, so there is nothing to prepare");
+        return Ok(report);
+    }
     if Layout::of(&dir).separated().is_none() {
         report.say(format!(
             "the directory {}-issuer does not exist, so the CA keys are not moved there, and \

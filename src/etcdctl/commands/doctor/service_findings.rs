@@ -10,6 +10,7 @@ use super::service::{Examination, LocalService, Membership, Start};
 use super::survey::Survey;
 use super::units::Units;
 use etcd_admin::checklist::{Finding, Severity};
+use etcd_config::{Policy, unknown_backup_variables};
 use etcd_installation::{Advice, Installation};
 use etcd_lifecycle::Cause;
 
@@ -124,6 +125,18 @@ fn settings(service: &LocalService, report: &mut Report) {
         let finding = Finding::new(Severity::Warning, "setting-unknown", summary).evidence(unknown);
         let text = "Correct or remove the setting. Then restart etcd:";
         report.add(finding.advise(text, &Advice::Restart, &service.installation));
+    }
+    let Some(Ok(Installation { launch, .. })) = service.installation.sibling(Policy::BACKUP_UNIT)
+    else {
+        return;
+    };
+    let mut unknown =
+        unknown_backup_variables(launch.variables.iter().map(|(name, _)| name.as_str()));
+    unknown.extend(launch.warnings);
+    if !unknown.is_empty() {
+        let summary = "This machine's backups have a setting that has no effect.";
+        let finding = Finding::new(Severity::Warning, "setting-unknown", summary).evidence(unknown);
+        report.add(finding.advice("Correct or remove the line in /etc/etcd/backup.conf."));
     }
 }
 

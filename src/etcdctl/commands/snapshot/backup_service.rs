@@ -7,10 +7,11 @@ use std::path::Path;
 
 use super::backup::{KEEP, MAX_DISK_PERCENT, PLAINTEXT, SETTINGS};
 use crate::session::Environment;
+use crate::session::client_log::log;
 use etcd_base::args::Values;
 use etcd_base::files::parent;
 use etcd_command::failure::Failure;
-use etcd_config::{Policy, Service};
+use etcd_config::{Policy, Service, unknown_backup_variables};
 use etcd_installation::Lasting;
 use etcdutl::encryption::ENCRYPT_TO;
 
@@ -20,6 +21,9 @@ pub(super) fn apply_variables<'a>(
     environment: &'a Environment,
 ) -> Result<Option<&'a str>, Failure> {
     let invalid = |name: &str, why: &str| Failure::bad_args(format!("{name} in {SETTINGS}: {why}"));
+    for warning in unknown_backup_variables(environment.keys().map(String::as_str)) {
+        log("warn", &[("msg", &warning)]);
+    }
     // An installation from before `backup-defaults.conf` has no limit, and saves plaintext.
     for (name, flag, fallback) in [
         ("BACKUP_KEEP", KEEP.spec, None),

@@ -8,7 +8,7 @@ use crate::flags::PKI_DIR;
 use crate::machine::new_cluster;
 use etcd_config::last_start::read_denial;
 use etcd_config::{ClusterState, Service, Tls};
-use etcd_installation::{Advice, CertTask, Lasting, lasting_files, own_unit};
+use etcd_installation::{Advice, CertTask, Lasting, lasting_files, own_unit, starts_server};
 use etcd_pki::certs::{Layout, Lifetimes, Pki};
 use etcd_storage::datadir;
 
@@ -48,7 +48,7 @@ fn add_flags_of_own_unit(launch: &mut config::Launch) -> bool {
     };
     let is_before_start =
         unit.directives.items(&["ExecStartPre"]).iter().any(|it| it == "--if-needed");
-    if is_before_start {
+    if is_before_start && starts_server(&completed.args) {
         *launch = completed;
     }
     !is_before_start || unit.wrapper.is_none()
