@@ -196,7 +196,12 @@ impl LocalService {
 
     /// False on a machine that has the package, and is only a client of this cluster.
     pub(super) fn belongs_to(&self, survey: &Survey) -> bool {
+        // Until a restart, the member serves at other client URLs than changed settings name.
+        let is_listed = |member: &Member| {
+            self.peer_urls().iter().any(|url| member.peer_ur_ls.contains(&url.to_string()))
+        };
         survey.probes.iter().any(|probe| self.is_at(probe))
+            || (!self.are_endpoints_given && self.is_unit() && survey.members.iter().any(is_listed))
     }
 
     /// What the members say on their peer ports, which also respond without a quorum.
