@@ -249,6 +249,15 @@ impl Space {
         })
     }
 
+    /// Whether a merge may write `bytes`. While the disk has room, it must keep that room. Once
+    /// writes are refused anyway, it may use the reserve, because only a merge frees space.
+    pub fn admits_merge(&self, bytes: u64) -> bool {
+        let needed = bytes.saturating_add(self.sizes().buffered).saturating_add(MIN_FREE);
+        let mut left = self.inner.volumes.iter().take(1).flat_map(Volume::left);
+        self.takes(bytes)
+            || (self.refresh() == FreeSpace::Low && left.all(|left| left.bytes.free >= needed))
+    }
+
     /// Measures the free disk space again, and returns its level: ample, low or full.
     pub fn refresh(&self) -> FreeSpace {
         self.poll_disks();

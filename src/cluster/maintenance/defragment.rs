@@ -16,7 +16,7 @@ use etcd_base::telemetry::metrics::{Histogram, IntGauge, Registry, buckets};
 use etcd_state::reader::Sizes;
 use etcd_state::{Reader, StateError};
 use etcd_storage::StorageError;
-use etcd_storage::disk_space::Space;
+use etcd_storage::disk_space::{FreeSpace, Space};
 
 /// How often to check whether deleted records take up most of the store's disk space.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -92,11 +92,19 @@ impl Defragmenter {
 
     async fn run_periodically(&self) {
         let mut backoff = CHECKS;
-        let mut pause = backoff.next_pause();
+        let mut due = Instant::now();
+        let mut freed = None;
         loop {
-            tokio::time::sleep(pause).await;
-            let is_waste = is_mostly_waste(self.reader.sizes());
-            pause = next_pause(&mut backoff, is_waste);
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            let sizes = self.reader.sizes();
+            // On a disk that refuses writes, each compaction is the operator's way out.
+            let is_urgent = self.space.room() < FreeSpace::Ample && freed != Some(sizes.freed);
+            if !is_urgent && Instant::now() < due {
+                continue;
+            }
+            freed = is_urgent.then_some(sizes.freed).or(freed);
+            let is_waste = is_mostly_waste(sizes) || (is_urgent && is_worth_it(sizes, sizes.freed));
+            due = Instant::now() + next_pause(&mut backoff, is_waste);
             if is_waste && let Err(error) = self.run().await {
                 tracing::debug!(%error, "failed to reclaim the space of deleted records");
             }
@@ -129,7 +137,7 @@ impl Defragmenter {
         }
         let needed = sizes.stored();
         let space = self.space.clone();
-        if !spawn_blocking(move || space.takes(needed)).await.unwrap_or(false) {
+        if !spawn_blocking(move || space.admits_merge(needed)).await.unwrap_or(false) {
             return Err(DefragmentError::NoSpace { needed });
         }
         self.merge(turn, sizes).await.unwrap_or(Err(DefragmentError::Stopped))

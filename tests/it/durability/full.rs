@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use etcd::proto::etcdserverpb::RangeRequest;
+use etcd::proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, RangeRequest};
 use rustix::fs::{FallocateFlags, fallocate, major, stat, statvfs};
 use tokio::task::JoinSet;
 use tonic::Code;
@@ -135,6 +135,35 @@ async fn write_until_full(url: String) -> usize {
         }
     }
     0
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_disk_that_keys_have_filled_is_emptied_by_deleting_and_compacting() {
+    let subject = Subject::new(&[]);
+    let Some(disk) = SmallDisk::of_size(subject.home(), "48m") else { return };
+    let (_process, url) = disk.start(&subject);
+    let mut session = Session::connect(&url).await;
+    let value = || std::iter::repeat_with(fastrand::alphanumeric).take(100_000).collect::<String>();
+    for number in 0.. {
+        let request = put_request(&format!("key/{number}"), &value());
+        if let Err(refusal) = within("a put", session.kv.put(request)).await {
+            assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
+            break;
+        }
+    }
+    let before = disk.free();
+    let all =
+        DeleteRangeRequest { key: "key/".into(), range_end: "key0".into(), ..Default::default() };
+    let deleted = within("a delete", session.kv.delete_range(all)).await.unwrap().into_inner();
+    let compaction =
+        CompactionRequest { revision: deleted.header.unwrap().revision, physical: true };
+    within("a compaction", session.kv.compact(compaction)).await.unwrap();
+    eventually("the space of the keys", || (disk.free() > before + (8 << 20)).then_some(()));
+    let at = url.trim_start_matches("http://");
+    let has_room =
+        || http::request(at, "GET", "/metrics").body.contains("\netcd_rs_disk_space_low 0");
+    eventually("the end of the refusals", || has_room().then_some(()));
+    within("a put", session.kv.put(put_request("key/after", "v"))).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
