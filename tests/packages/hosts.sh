@@ -36,6 +36,12 @@ tell_story() { # [VARIABLE=VALUE]...
   on_hosts "$here/stories/main.py" "$job"
 }
 
+# A member that waits for its peers holds up the boot for over a minute.
+try_changes() { # OPTION...
+  local -x HOSTS_TIMEOUT=${HOSTS_TIMEOUT:-150} PACKAGES_WORK=$work ETCD_TOOLS_DIR=$tools
+  on_hosts "$source/tests/changes/main.py" "$@"
+}
+
 move_three_hosts() {
   fetched "$centos_etcd" || { skipped "three hosts of etcd 3.3.11, which micromamba fetches" && return; }
   tell_story
