@@ -105,6 +105,10 @@ class Machine(Host):
         read = f"journalctl --all --output=cat --unit={unit} --after-cursor={quote(cursor)} {options}"
         return self.run(f"journalctl --sync && {read}").splitlines()
 
+    def has_logged(self, unit: str, cursor: str, *words: str) -> None:
+        has_line = any(all(word in line for word in words) for line in self.journal(unit, cursor))
+        require(has_line, f"on {self.name}, the journal of {unit} has no line with {words}")
+
     def findings(self, *ids: str) -> list[Json]:
         result = self.attempt("etcdctl doctor -w json")
         require(result.stdout.startswith("{"), f"doctor on {self.name} prints no report: {result.stderr}")

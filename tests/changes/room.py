@@ -17,6 +17,8 @@ INSTALLATIONS = {
     "deb": (["first/*.deb"], "apt-get -qq -o Dpkg::Use-Pty=0 install /srv/*.deb"),
     "rpm": (["first/*.rpm", "stand-ins/RPMS/noarch/centos7-base-*.rpm"], "rpm --install /srv/*.rpm"),
 }
+# A directory that all machines of a trial have in common.
+SHARE = "/mnt/share"
 MAKING_SHARED_DISK = threading.RLock()
 
 
@@ -29,8 +31,12 @@ class Room:
         self.transcript: list[str] = []
 
     def add(self, layers: list[Path]) -> Machine:
-        self.machines.append(Machine(layers, self.subnet, len(self.machines) + 1))
-        return self.machines[-1]
+        host = Machine(layers, self.subnet, len(self.machines) + 1)
+        self.machines.append(host)
+        share = self.machines[0].folder / "share"
+        share.mkdir(exist_ok=True)
+        host.nspawn_options.append(f"--bind={share}:{SHARE}")
+        return host
 
     def clear(self) -> None:
         while self.machines:
@@ -93,6 +99,6 @@ class Room:
         hosts = [self.add([disk, *self.package_layers()]) for disk in disks]
         power_on(*hosts)
         for host in hosts:
-            host.ip, host.data = host.address, f"/var/lib/etcd/{host.name}.etcd"
+            host.ip, host.data = host.address, f"/var/lib/etcd/{host.name}"
             eventually(host.is_active)
         return hosts

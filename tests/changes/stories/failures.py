@@ -1,20 +1,13 @@
 """Failures beside the member reach the journal and doctor."""
 
 from checks import FIRST_KEY, stays_well
-from hosts import eventually, require
+from hosts import eventually
 from machine import ARCHIVE, BACKUP, ISSUER, MEMBER, RENEW, Machine
 from room import Room
 from story import story
 
 LOGS = ("/var/log/etcd/etcd.log", "/var/log/etcd/audit.log")
 ISSUER_LOG = "/var/log/etcd-issuer/audit.log"
-
-
-def has_logged(host: Machine, unit: str, cursor: str, *words: str) -> None:
-    lines = host.journal(unit, cursor)
-    require(
-        any(all(word in line for word in words) for line in lines), f"the journal of {unit} has no line with {words}"
-    )
 
 
 def rotate(host: Machine, unit: str, file: str, owner: str, mode: str) -> None:
@@ -42,14 +35,14 @@ def logs_rotated(room: Room) -> None:
         host.has_no_finding("log-not-reopened")
         cursor = host.cursor()
         rotate(host, MEMBER, file, "root", "644")
-        eventually(has_logged, host, MEMBER, cursor, "cannot reopen", file)
+        eventually(host.has_logged, MEMBER, cursor, "cannot reopen", file)
         eventually(host.has_finding, "log-not-reopened", file)
         host.run(f"chown etcd: {file} && chmod 600 {file} && systemctl reload etcd")
         eventually(host.has_no_finding, "log-not-reopened")
         eventually(is_written, host, file)
     cursor = host.cursor()
     rotate(host, ISSUER, ISSUER_LOG, "root", "644")
-    eventually(has_logged, host, ISSUER, cursor, "cannot reopen", ISSUER_LOG)
+    eventually(host.has_logged, ISSUER, cursor, "cannot reopen", ISSUER_LOG)
 
 
 @story
@@ -77,7 +70,7 @@ def data_in_private_tmp(room: Room) -> None:
     host.fails("etcd config check /etc/etcd/etcd.conf", words[0])
     cursor = host.cursor()
     host.fails("systemctl restart etcd")
-    has_logged(host, MEMBER, cursor, *words)
+    host.has_logged(MEMBER, cursor, *words)
     host.drop_in(words[1])
     host.run("systemctl restart etcd")
     host.holds(FIRST_KEY)

@@ -5,7 +5,8 @@ import time
 from checks import FIRST_KEY
 from hosts import eventually, require
 from machine import ARCHIVE, CURL, DISCOVERY, ISSUER, MEMBER, Machine
-from room import Room
+from room import SHARE, Room
+from setups import member_token
 from story import story
 
 PERIOD = 2
@@ -13,12 +14,9 @@ PERIODS = 3
 Services = dict[str, tuple[Machine, str]]
 
 
-def shorten(room: Room, host: Machine, *units: str) -> None:
+def shorten(host: Machine, *units: str) -> None:
     for unit in units:
-        if "\nWatchdogSec=" in host.run(f"systemctl cat {unit}"):
-            host.drop_in(f"WatchdogSec={PERIOD}", unit=unit)
-        elif (note := f"{unit} has no watchdog") not in room.transcript:
-            room.transcript.append(note)
+        host.drop_in(f"WatchdogSec={PERIOD}", unit=unit)
 
 
 def outlast(room: Room, services: Services) -> None:
@@ -49,15 +47,21 @@ def start_without_tls(host: Machine, *assignments: str) -> None:
 
 @story
 def watchdog_of_members(room: Room) -> None:
-    """leader and followers, issuers and archives; a member without a quorum, and one that waits at its start"""
+    """leader and followers, issuers, and archives that write or stand by; a member without a quorum, and one that waits at its start"""
     hosts = first, *others = room.cluster()
+    first.fails(f"systemctl cat {ARCHIVE} | grep ^WatchdogSec=")
+    room.transcript.append(f"{ARCHIVE} has no watchdog, and must only keep running")
     services: Services = {}
+    cursor = hosts[-1].cursor()
     for host in hosts:
-        shorten(room, host, MEMBER, ISSUER, ARCHIVE)
+        shorten(host, MEMBER, ISSUER)
+        host.run(f"chown etcd: {SHARE} && chmod 700 {SHARE} && mount --bind {SHARE} {host.archive}")
         host.run(f"systemctl restart {MEMBER} {ARCHIVE}")
+        eventually(host.run, f"etcdctl archive list --archive {host.archive} | grep restorable")
         services |= {
             f"{unit.removesuffix('.service')} of {host.name}": (host, unit) for unit in (MEMBER, ISSUER, ARCHIVE)
         }
+    eventually(hosts[-1].has_logged, ARCHIVE, cursor, "stands by")
     outlast(room, services)
 
     def on_first(state: str) -> Services:
@@ -79,8 +83,8 @@ def watchdog_of_other_roles(room: Room) -> None:
     """the discovery service, a member that waits for it, a learner, and proxies with and without members"""
     hosts = first, second, extra, proxy, learner = room.installed(5)
     for host in hosts:
-        shorten(room, host, MEMBER)
-    shorten(room, first, DISCOVERY)
+        shorten(host, MEMBER)
+    shorten(first, DISCOVERY)
     first.run(f"systemctl start {DISCOVERY}")
     discovery = "DISCOVERY=" + first.run(f"{CURL} http://{first.address}:8087/new?size=2").strip()
     start_without_tls(first, discovery)
@@ -105,12 +109,46 @@ def watchdog_of_other_roles(room: Room) -> None:
 
 
 @story
+def watchdog_of_standbys(room: Room) -> None:
+    """a standby member, and an issuer that stands by for one that was started by hand"""
+    first, standby = room.installed(2)
+    for host in (first, standby):
+        shorten(host, MEMBER, ISSUER)
+    first.run(f"etcd init --name {first.name} --address {first.address} --now")
+    standby.run(f"etcd join {member_token(first, standby, '--standby')} --now")
+    eventually(says, standby, "standby")
+    first.run(f"systemctl stop {ISSUER}")
+    as_issuer = "setpriv --reuid=etcd-issuer --regid=etcd-issuer --clear-groups"
+    first.spawn("issuer", f"cd / && {as_issuer} etcd cert serve --pki-dir /etc/etcd/pki-issuer")
+    eventually(first.run, "grep 'serving certificates' issuer.log")
+    first.run(f"systemctl start {ISSUER}")
+    first.shows("StatusText", "another issuer", ISSUER)
+    outlast(room, {"standby member": (standby, MEMBER), "issuer that stands by": (first, ISSUER)})
+
+
+@story
+def watchdog_on_full_disk(room: Room) -> None:
+    """a member that waits for space at its start"""
+    host = room.member()
+    shorten(host, MEMBER)
+    host.stop()
+    host.run(f"mv {host.data} /root/data && mount -t tmpfs -o size=200m,mode=700 small /var/lib/etcd")
+    host.run(f"mv /root/data {host.data} && chown etcd: /var/lib/etcd")
+    host.fails("cat /dev/zero >/var/lib/etcd/ballast", "No space left")
+    host.run("systemctl start --no-block etcd")
+    eventually(says, host, "space")
+    outlast(room, {"member without space": (host, MEMBER)})
+    host.run("rm /var/lib/etcd/ballast")
+    eventually(host.holds, FIRST_KEY)
+
+
+@story
 def watchdog_of_other_commands(room: Room) -> None:
     """the gateway and the gRPC proxy in ExecStart="""
     hosts = member, gateway, proxy = room.installed(3)
     start_without_tls(member)
     for host, command in ((gateway, "gateway"), (proxy, "grpc-proxy")):
-        shorten(room, host, MEMBER)
+        shorten(host, MEMBER)
         host.exec_start(f"{command} start --endpoints {member.address}:2379 --listen-addr {host.address}:2379")
         start_without_tls(host)
     for host in hosts:

@@ -116,7 +116,7 @@ def pki_dir_in_srv(host: Machine) -> None:
     use_pki_dir(host, "/srv/pki")
 
 
-@change("command urls")
+@change("command urls", denied=Denial("ionice", ("SystemCallFilter=", "ioprio_set")))
 def behind_ionice(host: Machine) -> None:
     """ionice starts etcd, with another client port"""
     url = host.connect_to(12379)
