@@ -87,7 +87,7 @@ def is_well(host: Machine, writer: Machine, key: str, given_up: set[str]) -> Non
         eventually(host.run, proof)
     failed = host.run("systemctl list-units --failed --plain --no-legend 'etcd*'")
     require(not failed, f"on {host.name}, units have failed:\n{failed}")
-    host.has_no_finding("denied", "unit-failed", "log-not-reopened")
+    host.has_no_finding("denied", "unit-failed", "log-failing")
     runs_as_its_user(host)
     is_sandboxed(host, given_up)
 

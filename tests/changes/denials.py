@@ -28,9 +28,9 @@ def faults(host: Machine, file: str) -> list[str]:
 
 def denials_at_start(host: Machine, unit: str) -> list[str]:
     """Restarts the unit, and gives the denials that its journal then has."""
-    cursor = host.cursor()
+    since = host.now()
     host.attempt(f"systemctl restart {unit}")
-    errors = host.journal(unit, cursor, "--priority=err")
+    errors = host.journal(unit, since, "--priority=err")
     lines = list(dict.fromkeys(line for line in errors if line.startswith(f"{unit} cannot ")))
     require(not lines or errors[0] == lines[0], f"the first error of {unit} is no denial: {errors}")
     return lines
@@ -58,7 +58,8 @@ def restart_member(host: Machine, denials: list[Denial], transcript: list[str]) 
         require(faults(host, "") == foretold, "`etcd config check` tells something else without a file")
         advised = advised_by_doctor(host)
         lines = denials_at_start(host, MEMBER)
-        require(sorted(lines) == sorted(foretold), f"`etcd config check` tells {foretold}, but the journal {lines}")
+        check_told(lines, expected, "the journal")
+        require(set(lines) <= set(foretold), f"`etcd config check` tells {foretold}, but the journal {lines}")
         for line in lines:
             if any(denial.subject in line and denial.subject in host.set_by_command for denial in expected):
                 require(line in host.printed_by_set, f"`etcd config set` prints {host.printed_by_set!r}, not: {line}")

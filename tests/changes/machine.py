@@ -98,15 +98,16 @@ class Machine(Host):
     def is_active(self, unit: str = MEMBER) -> None:
         self.shows("ActiveState", "active", unit)
 
-    def cursor(self) -> str:
-        return self.run("journalctl --sync && journalctl --lines=1 --show-cursor").split("-- cursor: ")[-1].strip()
+    def now(self) -> str:
+        """A place in the journal. With a cursor, the journalctl of systemd 252 drops the first line that matches."""
+        return self.run("journalctl --sync && date +@%s.%6N").strip()
 
-    def journal(self, unit: str, cursor: str, options: str = "") -> list[str]:
-        read = f"journalctl --all --output=cat --unit={unit} --after-cursor={quote(cursor)} {options}"
+    def journal(self, unit: str, since: str, options: str = "") -> list[str]:
+        read = f"journalctl --all --output=cat --unit={unit} --since={since} {options}"
         return self.run(f"journalctl --sync && {read}").splitlines()
 
-    def has_logged(self, unit: str, cursor: str, *words: str) -> None:
-        has_line = any(all(word in line for word in words) for line in self.journal(unit, cursor))
+    def has_logged(self, unit: str, since: str, *words: str) -> None:
+        has_line = any(all(word in line for word in words) for line in self.journal(unit, since))
         require(has_line, f"on {self.name}, the journal of {unit} has no line with {words}")
 
     def findings(self, *ids: str) -> list[Json]:

@@ -52,7 +52,7 @@ def watchdog_of_members(room: Room) -> None:
     first.fails(f"systemctl cat {ARCHIVE} | grep ^WatchdogSec=")
     room.transcript.append(f"{ARCHIVE} has no watchdog, and must only keep running")
     services: Services = {}
-    cursor = hosts[-1].cursor()
+    since = hosts[-1].now()
     for host in hosts:
         shorten(host, MEMBER, ISSUER)
         host.run(f"chown etcd: {SHARE} && chmod 700 {SHARE} && mount --bind {SHARE} {host.archive}")
@@ -61,7 +61,7 @@ def watchdog_of_members(room: Room) -> None:
         services |= {
             f"{unit.removesuffix('.service')} of {host.name}": (host, unit) for unit in (MEMBER, ISSUER, ARCHIVE)
         }
-    eventually(hosts[-1].has_logged, ARCHIVE, cursor, "stands by")
+    eventually(hosts[-1].has_logged, ARCHIVE, since, "stands by")
     outlast(room, services)
 
     def on_first(state: str) -> Services:
