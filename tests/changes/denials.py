@@ -1,6 +1,7 @@
 """A denial is told alike by the journal, `etcd config` and doctor, and its cure works as printed."""
 
 import re
+from collections.abc import Sequence
 
 from change import Denial
 from cluster import quoted_commands
@@ -15,7 +16,9 @@ def cure_in(line: str) -> str:
 
 
 def advised_by_doctor(host: Machine) -> list[str]:
-    return [finding["remedies"][0]["command"] for finding in host.findings("denied")]
+    """Without etcdctl's variables, which name what exists only after the restart."""
+    findings = host.findings("denied", environment="--ignore-environment PATH=/usr/bin HOME=/root")
+    return [finding["remedies"][0]["command"] for finding in findings]
 
 
 def faults(host: Machine, file: str) -> list[str]:
@@ -36,11 +39,13 @@ def denials_at_start(host: Machine, unit: str) -> list[str]:
     return lines
 
 
-def check_told(lines: list[str], expected: list[Denial], by: str) -> None:
+def check_told(lines: list[str], expected: list[Denial], by: str, possible: Sequence[Denial] = ()) -> None:
     for denial in expected:
         require(any(map(denial.is_told_by, lines)), f"{by} does not tell {denial}, but: {lines}")
     for line in lines:
-        require(any(denial.subject in line for denial in expected), f"{by} tells of something else: {line}")
+        require(
+            any(denial.subject in line for denial in (*expected, *possible)), f"{by} tells of something else: {line}"
+        )
 
 
 def cure(host: Machine, lines: list[str], advised: list[str], transcript: list[str]) -> None:
@@ -67,13 +72,14 @@ def restart_member(host: Machine, denials: list[Denial], transcript: list[str]) 
     host.run(f"systemctl restart {MEMBER}")
 
 
-def restart_helper(host: Machine, unit: str, denials: list[Denial], transcript: list[str]) -> None:
+def restart_helpers(host: Machine, units: list[str], denials: list[Denial], transcript: list[str]) -> None:
     """A helper has a sandbox of its own, which may deny it a file that the member was denied too."""
-    expected = [denial for denial in denials if denial.unit == unit]
     advised = advised_by_doctor(host)
-    lines = denials_at_start(host, unit)
-    shared = [line for line in lines if any(each.unit == MEMBER and each.subject in line for each in denials)]
-    check_told([line for line in lines if line not in shared], expected, f"the journal of {unit}")
-    if lines:
-        cure(host, lines, advised, transcript)
-        host.run(f"systemctl restart {unit}")
+    for unit in units:
+        lines = denials_at_start(host, unit)
+        expected = [denial for denial in denials if denial.unit == unit]
+        shared = [denial for denial in denials if denial.unit == MEMBER]
+        check_told(lines, expected, f"the journal of {unit}", shared)
+        if lines:
+            cure(host, lines, advised, transcript)
+            host.run(f"systemctl restart {unit}")

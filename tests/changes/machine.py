@@ -110,8 +110,8 @@ class Machine(Host):
         has_line = any(all(word in line for word in words) for line in self.journal(unit, since))
         require(has_line, f"on {self.name}, the journal of {unit} has no line with {words}")
 
-    def findings(self, *ids: str) -> list[Json]:
-        result = self.attempt("etcdctl doctor -w json")
+    def findings(self, *ids: str, environment: str = "") -> list[Json]:
+        result = self.attempt(f"env {environment} etcdctl doctor -w json")
         require(result.stdout.startswith("{"), f"doctor on {self.name} prints no report: {result.stderr}")
         return [each for each in json.loads(result.stdout)["findings"] if each["id"] in ids]
 

@@ -2,7 +2,7 @@
 
 from change import CLUSTER, NEW, Change
 from checks import FIRST_KEY, stays_well
-from denials import restart_helper, restart_member
+from denials import restart_helpers, restart_member
 from hosts import eventually
 from machine import BACKUP, ISSUER, MEMBER, RENEW, Machine
 from room import Room
@@ -38,8 +38,9 @@ def try_changes(room: Room, changes: list[Change], start: str) -> None:
         eventually(host.run, f"etcdctl put {FIRST_KEY} {FIRST_KEY}")
     others = sorted(host.services - {MEMBER})
     if denials:
-        for unit in [*([ISSUER] if host.has_issuer else []), BACKUP, RENEW, *others]:
-            restart_helper(host, unit, denials, room.transcript)
+        restart_helpers(
+            host, [*([ISSUER] if host.has_issuer else []), BACKUP, RENEW, *others], denials, room.transcript
+        )
     elif others:
         host.run(f"systemctl restart {' '.join(others)}")
     stays_well(host, writer, {name for denial in denials for name in denial.gives_up})

@@ -64,7 +64,7 @@ def unix_socket(host: Machine) -> None:
     host.proofs.append("test -S /run/etcd/client.sock")
 
 
-@change("urls", denied=Denial("/run/sockets", ("ProtectSystem=strict",)))
+@change("urls", denied=Denial("/run/sockets", ("RuntimeDirectory=",)))
 def unix_socket_in_missing_directory(host: Machine) -> None:
     """clients also come through a socket in a directory of /run that nothing makes"""
     host.edit(f"LISTEN_CLIENT_URLS=https://{host.ip}:2379,unixs:///run/sockets/etcd.sock")

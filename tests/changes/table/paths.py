@@ -77,6 +77,14 @@ def data_in_home(host: Machine) -> None:
     host.config_set(f"data-dir={host.data}")
 
 
+@change("data home", denied=Denial("/home/alice/etcd", ("ProtectHome=true",), gives_up=("ProtectHome",)))
+def data_in_home_of_user(host: Machine) -> None:
+    """the data is in a person's closed home directory"""
+    host.run("useradd --create-home alice && chmod 700 /home/alice")
+    move_data(host, "/home/alice/etcd")
+    host.edit(f"DATA_DIR={host.data}")
+
+
 @change("data permissions", denied=Denial("/srv/closed/data", (READ_ONLY, "750")))
 def data_behind_closed_parent(host: Machine) -> None:
     """the parent of the data directory was made under umask 027"""
