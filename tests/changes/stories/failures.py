@@ -36,7 +36,7 @@ def logs_rotated(room: Room) -> None:
         since = host.now()
         rotate(host, MEMBER, file, "root", "644")
         eventually(host.has_logged, MEMBER, since, "cannot reopen", file)
-        eventually(host.has_finding, "log-failing", file)
+        eventually(host.has_finding, "log-failing", "log")
         host.run(f"chown etcd: {file} && chmod 600 {file} && systemctl reload etcd")
         eventually(host.has_no_finding, "log-failing")
         eventually(is_written, host, file)
@@ -50,8 +50,10 @@ def helpers_fail(room: Room) -> None:
     """a timer's service, or the archive, cannot start"""
     host = room.member()
     host.enable(ARCHIVE)
+    host.run(f"systemctl start {ARCHIVE}")
+    eventually(host.has_no_finding, "backup")
     for unit in (RENEW, ARCHIVE, BACKUP):
-        host.drop_in("WorkingDirectory=/missing", "Restart=no", unit=unit)
+        host.drop_in("ExecStartPre=/bin/false", "Restart=no", unit=unit)
         host.attempt(f"systemctl restart {unit}")
         eventually(host.shows, "ActiveState", "failed", unit)
         eventually(host.has_finding, "backup" if unit == BACKUP else "unit-failed", unit.removesuffix(".service"))

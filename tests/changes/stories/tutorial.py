@@ -61,7 +61,7 @@ def write_unit_over_ours(host: Machine, program: str) -> None:
         eventually(host.is_active)
         puts_and_gets(host, "etcdctl")
         prints(host, "systemctl show --value --property DropInPaths etcd", "\n")
-        prints(host, "systemctl list-dependencies --plain etcd | grep -c etcd-; :", "0\n")
+        prints(host, "systemctl show --property Wants,Requires etcd | grep etcd-; :", "")
         prints(host, "stat --format=%U /var/lib/etcd && ls -d /default.etcd", "etcd\n/default.etcd\n")
         prints(host, "systemctl list-units --failed --plain --no-legend 'etcd*'", "")
         power_off(host)

@@ -66,6 +66,13 @@ def certificates_in_home_of_root(host: Machine) -> None:
     write_to_file(host, own_certificates(host, "/root/certs"))
 
 
+@change("certificates permissions", (NEW,), denied=Denial("/etc/closed", ("750", "640")))
+def certificates_under_umask_027(host: Machine) -> None:
+    """only root can read the certificates, and enter their directory"""
+    write_to_file(host, own_certificates(host, "/etc/closed"))
+    host.run("chmod -R o= /etc/closed")
+
+
 @change("certificates urls", (NEW,))
 def plaintext(host: Machine) -> None:
     """no TLS, and the usual variables of a first member"""
