@@ -48,6 +48,15 @@ def check_told(lines: list[str], expected: list[Denial], by: str, possible: Sequ
         )
 
 
+def check_warned_by_set(host: Machine, expected: list[Denial], lines: list[str]) -> None:
+    """One line tells of all denials, so a later one changes it."""
+    printed = host.printed_by_set
+    for denial in expected:
+        if denial.subject in host.set_by_command:
+            is_alike = len(expected) > 1 or all(line in printed for line in lines)
+            require(denial.is_told_by(printed) and is_alike, f"`etcd config set` prints {printed!r}, not {lines}")
+
+
 def cure(host: Machine, lines: list[str], advised: list[str], transcript: list[str]) -> None:
     for command in dict.fromkeys(map(cure_in, lines)):
         require(command in advised, f"the journal advises `{command}`, but doctor {advised}")
@@ -65,9 +74,7 @@ def restart_member(host: Machine, denials: list[Denial], transcript: list[str]) 
         lines = denials_at_start(host, MEMBER)
         check_told(lines, expected, "the journal")
         require(set(lines) <= set(foretold), f"`etcd config check` tells {foretold}, but the journal {lines}")
-        for line in lines:
-            if any(denial.subject in line and denial.subject in host.set_by_command for denial in expected):
-                require(line in host.printed_by_set, f"`etcd config set` prints {host.printed_by_set!r}, not: {line}")
+        check_warned_by_set(host, expected, lines)
         cure(host, lines, advised, transcript)
     host.run(f"systemctl restart {MEMBER}")
 
