@@ -20,7 +20,7 @@ from table import CHANGES, FIXED_PAIRS
 from trial import try_changes
 
 Trials = dict[str, Story]
-SAMPLE_STORIES = ("watchdog-of-other-roles", "unchanged", "tutorial-one-node", "logs-rotated")
+SAMPLE_STORIES = ("watchdog-of-standbys", "unchanged", "tutorial-one-node", "logs-rotated")
 SAMPLE_CHANGES = (
     (NEW, "umask-027", "certificates-in-flags"),
     (USED, "another-user", "state-moved-and-linked"),
