@@ -115,9 +115,9 @@ class Machine(Host):
         require(result.stdout.startswith("{"), f"doctor on {self.name} prints no report: {result.stderr}")
         return [each for each in json.loads(result.stdout)["findings"] if each["id"] in ids]
 
-    def has_finding(self, finding: str, naming: str) -> None:
-        found = json.dumps(self.findings(finding))
-        require(naming in found, f"doctor on {self.name} has no {finding} that names {naming}: {found}")
+    def has_finding(self, naming: str, *ids: str) -> None:
+        found = json.dumps(self.findings(*ids))
+        require(naming in found, f"doctor on {self.name} has none of {ids} that names {naming}: {found}")
 
     def has_no_finding(self, *ids: str) -> None:
         found = self.findings(*ids)

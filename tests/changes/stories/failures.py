@@ -36,7 +36,7 @@ def logs_rotated(room: Room) -> None:
         since = host.now()
         rotate(host, MEMBER, file, "root", "644")
         eventually(host.has_logged, MEMBER, since, "cannot reopen", file)
-        eventually(host.has_finding, "log-failing", "log")
+        eventually(host.has_finding, "log", "log-failing")
         host.run(f"chown etcd: {file} && chmod 600 {file} && systemctl reload etcd")
         eventually(host.has_no_finding, "log-failing")
         eventually(is_written, host, file)
@@ -56,7 +56,7 @@ def helpers_fail(room: Room) -> None:
         host.drop_in("ExecStartPre=/bin/false", "Restart=no", unit=unit)
         host.attempt(f"systemctl restart {unit}")
         eventually(host.shows, "ActiveState", "failed", unit)
-        eventually(host.has_finding, "backup" if unit == BACKUP else "unit-failed", unit.removesuffix(".service"))
+        eventually(host.has_finding, unit, "unit-failed", "backup")
         host.run(f"rm -r /etc/systemd/system/{unit}.d && systemctl daemon-reload && systemctl restart {unit}")
         eventually(host.has_no_finding, "unit-failed", "backup")
 
