@@ -130,8 +130,7 @@ impl Queue {
                 }
             }
             if dropped > 0 {
-                let message = "log lines were dropped because the outputs are too slow";
-                let line = notice(Severity::Warn, message, "dropped", &dropped.into(), format);
+                let line = drop_notice(dropped, format);
                 outputs.iter_mut().for_each(|output| output.write(&line));
             }
             let mut state = self.state.lock();
@@ -168,6 +167,11 @@ fn reopen_all(outputs: &mut Vec<Output>, format: Format) {
     }
 }
 
+fn drop_notice(dropped: u64, format: Format) -> Line {
+    let message = "log lines were dropped because the outputs are too slow";
+    notice(Severity::Warn, message, "dropped", &dropped.into(), format)
+}
+
 /// A line of the writer thread itself, which no log level hides.
 fn notice(severity: Severity, message: &str, field: &str, value: &Value, format: Format) -> Line {
     let content = Content {
@@ -200,7 +204,7 @@ mod tests {
         assert_eq!((dropped, reopen), (2, false));
         queue.push(line("e"));
         assert_eq!(queue.take().1, 0);
-        let notice = notice(Severity::Warn, "dropped", "dropped", &2.into(), Format::Json).text;
+        let notice = drop_notice(2, Format::Json).text;
         assert!(notice.ends_with("too slow\",\"dropped\":2}\n"), "{notice}");
     }
 
