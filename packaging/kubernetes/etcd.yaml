@@ -314,7 +314,7 @@ subjects:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: etcd-label-01a32040
+  name: etcd-label-cc5c062d
   labels:
     app.kubernetes.io/instance: etcd
     app.kubernetes.io/name: etcd-label
