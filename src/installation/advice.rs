@@ -280,6 +280,11 @@ impl Advice {
     }
 }
 
+/// The commands that show the log of any unit, and that restart it.
+pub fn unit_commands(unit: &str) -> (String, String) {
+    (format!("journalctl -u {unit} -n 20"), format!("systemctl restart {unit}"))
+}
+
 /// Makes a master key. `owner` is the member's user, if another one runs the command.
 pub fn keygen_command(file: &Path, owner: Option<Account>) -> String {
     let file = file.to_string_lossy();

@@ -15,7 +15,8 @@ impl Installation {
         let Some(unit) = self.unit().filter(|_| config.proxying.mode == ProxyMode::Off) else {
             return Vec::new();
         };
-        let (name, sandbox) = (unit.service.name(), Sandbox(&unit.directives));
+        let name = unit.service.name();
+        let sandbox = Sandbox(&unit.directives);
         let files = lasting_files(&config, &self.launch.directory);
         files.iter().filter_map(|file| file.foresee(&name, &sandbox)).collect()
     }

@@ -20,7 +20,7 @@ mod tests;
 mod trust;
 mod yaml_lines;
 
-pub use advice::{Advice, RotationStep, keygen_command};
+pub use advice::{Advice, RotationStep, keygen_command, unit_commands};
 pub use cert_task::CertTask;
 pub use client_task::ClientTask;
 pub use denial::Denial;

@@ -59,7 +59,8 @@ impl ServiceUser {
         let file = File::from(open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).ok()?);
         let as_user = || {
             let groups: Vec<_> = self.groups.iter().copied().map(Gid::from_raw).collect();
-            let (uid, gid) = (Uid::from_raw(self.uid), Gid::from_raw(self.gid));
+            let uid = Uid::from_raw(self.uid);
+            let gid = Gid::from_raw(self.gid);
             set_thread_groups(&groups).ok()?;
             set_thread_res_gid(gid, gid, gid).ok()?;
             set_thread_res_uid(uid, uid, uid).ok()?;

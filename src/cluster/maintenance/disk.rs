@@ -119,7 +119,8 @@ impl DiskWatch {
         let mut interval = ticks(parts.interval());
         loop {
             interval.tick().await;
-            let (before, space) = (self.space.room(), self.space.clone());
+            let before = self.space.room();
+            let space = self.space.clone();
             if let Ok(now) = spawn_blocking(move || space.refresh()).await {
                 self.report_space(before, now, &metrics);
             }

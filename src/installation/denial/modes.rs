@@ -59,7 +59,8 @@ impl Examiner<'_> {
         {
             return reason;
         }
-        let (shown, name) = (shell_path(file), shell_word(&self.user.name));
+        let shown = shell_path(file);
+        let name = shell_word(&self.user.name);
         if found.uid() == self.user.uid {
             self.cure.run(format!("chmod u+{letters} {shown}"));
         } else if self.is_services(file, &found) || (*usage == Use::ReadKey && found.uid() == 0) {
@@ -118,7 +119,8 @@ impl Examiner<'_> {
         if above == dir || (may_create && is_users && self.sandbox.read_only_by(above).is_none()) {
             return None;
         }
-        let (name, shown) = (shell_word(&self.user.name), shell_path(dir));
+        let name = shell_word(&self.user.name);
+        let shown = shell_path(dir);
         if self.users_directories_above(dir).is_empty() {
             let group = shell_word(&group_name(self.user.gid));
             self.cure.run(format!("install -d -o {name} -g {group} -m 700 {shown}"));
@@ -135,7 +137,8 @@ impl Examiner<'_> {
 
     fn take(&mut self, dir: &Path) {
         self.stop_unless_empty(dir);
-        let (owner, shown) = (shell_word(&self.user.as_owner()), shell_path(dir));
+        let owner = shell_word(&self.user.as_owner());
+        let shown = shell_path(dir);
         self.cure.run(format!("chown -hR {owner} {shown} && chmod 700 {shown}"));
         self.cure.cost(format!("only {} can use {}", self.user.name, dir.display()));
         self.prepared.push(dir.to_owned());
@@ -144,7 +147,8 @@ impl Examiner<'_> {
     /// Handles a path below a directory of the service's user. False if the path is elsewhere.
     fn reclaim(&mut self, path: &Path, found: &Metadata) -> bool {
         let above = self.users_directories_above(path);
-        let (name, shown) = (shell_word(&self.user.name), shell_path(path));
+        let name = shell_word(&self.user.name);
+        let shown = shell_path(path);
         let chmod = format!("runuser -u {name} -- chmod u+rwX,go= {shown}");
         if above.is_empty() {
             return false;

@@ -131,7 +131,8 @@ fn a_file_moved_away_is_opened_again() {
 #[test]
 fn a_file_that_cannot_be_reopened_is_reported_and_stays_in_use() {
     let dir = tempfile::tempdir().unwrap();
-    let (path, aside) = (dir.path().join("etcd.log"), dir.path().join("etcd.log.1"));
+    let path = dir.path().join("etcd.log");
+    let aside = dir.path().join("etcd.log.1");
     let outputs = vec![path.to_string_lossy().into_owned()];
     let (subscriber, log) = build(&Options { outputs, ..Options::default() }).unwrap();
     fs::rename(&path, &aside).unwrap();

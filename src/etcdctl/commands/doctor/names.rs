@@ -30,7 +30,8 @@ pub(super) fn plan(service: Option<&LocalService>, survey: &Survey) -> BTreeSet<
 /// A line for each name whose lookup fails or is slow.
 pub(super) async fn look_up(hosts: BTreeSet<String>, deadline: Instant) -> Vec<String> {
     let problem = async |host: String| {
-        let (begun, name) = (Instant::now(), host.clone());
+        let begun = Instant::now();
+        let name = host.clone();
         let found =
             blocking(deadline, move || (name.as_str(), 0).to_socket_addrs().map(drop)).await;
         let took = begun.elapsed();

@@ -7,7 +7,7 @@ use super::blocking;
 use super::report::Report;
 use super::service::{LocalService, Unit};
 use etcd_admin::checklist::{Finding, Severity};
-use etcd_installation::{Denial, Installation};
+use etcd_installation::{Denial, Installation, unit_commands};
 
 const MEMBER: &str = "etcd.service";
 const BACKUP: &str = "etcd-backup.service";
@@ -76,12 +76,13 @@ impl Units {
         let is_explained =
             |unit: &str| self.is_denied(unit) || (unit == BACKUP && has_backup_finding);
         for (unit, how) in self.failed.iter().filter(|(unit, _)| !is_explained(unit)) {
+            let (log, restart) = unit_commands(unit);
             let summary = format!("The last run of {unit} has failed.");
             report.add(
                 Finding::new(Severity::Warning, "unit-failed", summary)
                     .evidence([format!("systemd reports the result {how}")])
-                    .remedy("Read its log:", format!("journalctl -u {unit} -n 20"))
-                    .remedy("After you have fixed the cause:", restart(unit)),
+                    .remedy("Read its log:", log)
+                    .remedy("After you have fixed the cause:", restart),
             );
         }
     }
@@ -109,9 +110,6 @@ fn denied(Denial { unit, causes, command, remarks }: &Denial, is_serving: bool) 
     if let Some(command) = command {
         finding = finding.remedy("Give the service what it needs:", command);
     }
-    remarks.iter().fold(finding, Finding::advice).remedy("Then restart it:", restart(unit))
-}
-
-fn restart(unit: &str) -> String {
-    format!("systemctl restart {unit}")
+    let (_, restart) = unit_commands(unit);
+    remarks.iter().fold(finding, Finding::advice).remedy("Then restart it:", restart)
 }

@@ -14,10 +14,10 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// How long an answer is used without asking again.
+/// How long a response is used without asking again.
 const FRESH: Duration = Duration::from_millis(200);
-/// How long a caller waits for a new answer while there is an earlier one.
-const PATIENCE: Duration = Duration::from_millis(300);
+/// How long a caller waits for a new response while there is an earlier one.
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(300);
 /// A lookup that takes longer is reported.
 pub const SLOW_LOOKUP: Duration = Duration::from_secs(1);
 /// Enough for the resolver to give up on two name servers, and to ask a third.
@@ -27,7 +27,7 @@ const MAX_NAMES: usize = 1024;
 static SYSTEM: Names =
     Names::new(|host| Ok((host, 0).to_socket_addrs()?.map(|address| address.ip()).collect()));
 
-type Answer = Result<Vec<IpAddr>, Arc<io::Error>>;
+type Response = Result<Vec<IpAddr>, Arc<io::Error>>;
 
 struct Names {
     resolve: fn(&str) -> io::Result<Vec<IpAddr>>,
@@ -38,7 +38,7 @@ struct Names {
 struct Name {
     /// The last addresses, and when they came.
     last: Option<(Vec<IpAddr>, Instant)>,
-    pending: Option<watch::Receiver<Option<Answer>>>,
+    pending: Option<watch::Receiver<Option<Response>>>,
     was_slow: bool,
 }
 
@@ -69,39 +69,39 @@ impl Names {
             name.pending = Some(pending.clone());
             (name.last.clone().map(|(last, _)| last), pending)
         };
-        let limit = if last.is_some() { PATIENCE } else { TIMEOUT };
-        let answer = timeout(limit, pending.wait_for(Option::is_some)).await;
-        match answer.ok().and_then(|answer| answer.ok()?.clone()) {
-            Some(answer) => answer.map_err(|error| {
+        let limit = if last.is_some() { REFRESH_TIMEOUT } else { TIMEOUT };
+        let response = timeout(limit, pending.wait_for(Option::is_some)).await;
+        match response.ok().and_then(|response| response.ok()?.clone()) {
+            Some(response) => response.map_err(|error| {
                 io::Error::new(error.kind(), format!("DNS lookup of {host}: {error}"))
             }),
             None => last.ok_or_else(|| {
-                let text = format!("DNS lookup of {host}: no answer within {TIMEOUT:?}");
+                let text = format!("DNS lookup of {host}: no response within {TIMEOUT:?}");
                 io::Error::new(io::ErrorKind::TimedOut, text)
             }),
         }
     }
 
     /// The thread is not the runtime's, whose shutdown would wait for it.
-    fn begin(&'static self, host: &str) -> io::Result<watch::Receiver<Option<Answer>>> {
+    fn begin(&'static self, host: &str) -> io::Result<watch::Receiver<Option<Response>>> {
         let (done, pending) = watch::channel(None);
         let host = host.to_owned();
         let look_up = move || {
             let begun = Instant::now();
-            let answer = (self.resolve)(&host).map_err(Arc::new);
-            self.record(&host, &answer, begun.elapsed());
-            done.send_replace(Some(answer));
+            let response = (self.resolve)(&host).map_err(Arc::new);
+            self.record(&host, &response, begun.elapsed());
+            done.send_replace(Some(response));
         };
         std::thread::Builder::new().name("lookup".to_owned()).spawn(look_up)?;
         Ok(pending)
     }
 
-    fn record(&self, host: &str, answer: &Answer, took: Duration) {
+    fn record(&self, host: &str, response: &Response, took: Duration) {
         let is_slow = took > SLOW_LOOKUP;
         let mut known = self.known.lock();
         let name = known.entry(host.to_owned()).or_default();
         name.pending = None;
-        match answer {
+        match response {
             Ok(addresses) => name.last = Some((addresses.clone(), Instant::now())),
             // A name server that is silent has not said that the name is gone.
             Err(_) if is_slow => {}
@@ -122,17 +122,17 @@ mod tests {
 
     use super::*;
 
-    /// Each lookup waits for the test to send its answer.
-    static SERVER: LazyLock<(Sender<Answer>, Mutex<Receiver<Answer>>)> = LazyLock::new(|| {
+    /// Each lookup waits for the test to send its response.
+    static SERVER: LazyLock<(Sender<Response>, Mutex<Receiver<Response>>)> = LazyLock::new(|| {
         let (sender, receiver) = channel();
         (sender, Mutex::new(receiver))
     });
     static NAMES: Names =
         Names::new(|_| SERVER.1.lock().recv().unwrap().map_err(|error| error.kind().into()));
 
-    async fn answer(answer: Answer) {
+    async fn respond(response: Response) {
         let mut pending = NAMES.known.lock()["db"].pending.clone().unwrap();
-        SERVER.0.send(answer).unwrap();
+        SERVER.0.send(response).unwrap();
         pending.wait_for(Option::is_some).await.unwrap();
         tokio::time::sleep(FRESH).await;
     }
@@ -140,11 +140,12 @@ mod tests {
     #[tokio::test]
     async fn a_slow_lookup_outlives_its_caller_and_serves_the_next() {
         let [old, new] = [1, 2].map(|last| vec![IpAddr::from([10, 0, 0, last])]);
-        let is_unknown = async || timeout(2 * PATIENCE, NAMES.addresses("db")).await.is_err();
+        let is_unknown =
+            async || timeout(2 * REFRESH_TIMEOUT, NAMES.addresses("db")).await.is_err();
         assert!(is_unknown().await);
-        answer(Ok(old.clone())).await;
+        respond(Ok(old.clone())).await;
         assert_eq!(NAMES.addresses("db").await.unwrap(), old);
-        answer(Ok(new.clone())).await;
+        respond(Ok(new.clone())).await;
         assert_eq!(NAMES.addresses("db").await.unwrap(), new);
 
         let gone = Err(Arc::new(io::ErrorKind::NotFound.into()));
