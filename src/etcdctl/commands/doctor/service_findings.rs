@@ -74,11 +74,6 @@ pub(super) fn check(facts: &Facts, report: &mut Report) -> bool {
     };
     let finding = describe(service, found, start, report);
     let is_running = !service.is_unit() || found.unit.is_active();
-    // What the service cannot reach says nothing about its data.
-    if !is_running && found.units.as_ref().is_some_and(Units::is_member_denied) {
-        report.add(finding.advice("First resolve the finding `denied`."));
-        return true;
-    }
     let files = facts.files.as_ref().filter(|_| found.responder.is_none());
     if files.is_some_and(|files| !files.expired(facts.now).is_empty()) {
         let text = "After you have replaced the expired certificates, start etcd:";
@@ -91,6 +86,11 @@ pub(super) fn check(facts: &Facts, report: &mut Report) -> bool {
     let files = files.filter(|_| !is_running && awaited.is_none());
     let finding = files.into_iter().fold(finding, |finding, files| with_owners(finding, files, on));
     let needs_owner = !finding.remedies.is_empty();
+    // Another cure would compete with that of the denial.
+    if !is_running && !needs_owner && found.units.as_ref().is_some_and(Units::is_member_denied) {
+        report.add(finding.advice("First resolve the finding `denied`."));
+        return true;
+    }
     if needs_owner && !needs_repair {
         report.add(finding.advise("Then start etcd:", &Advice::Restart, on));
     } else {
