@@ -1,9 +1,11 @@
 //! The user and the groups of a unit, and what the kernel lets them do.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::process::{Command, Output};
+use std::sync::{Mutex, PoisonError};
 
 use rustix::fs::{Access, Mode, OFlags, access, open};
 use rustix::io::Errno;
@@ -103,7 +105,14 @@ fn entry(database: &str, key: &str) -> Option<Vec<String>> {
     Some(line.trim_end().split(':').map(str::to_owned).collect())
 }
 
+/// Each command runs once, because a directory service may be slow, and only short-lived tools ask.
 pub(crate) fn output(program: &str, words: &[&str]) -> Option<String> {
+    static KNOWN: Mutex<BTreeMap<String, Option<String>>> = Mutex::new(BTreeMap::new());
+    let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+    known.entry(format!("{program} {words:?}")).or_insert_with(|| run(program, words)).clone()
+}
+
+fn run(program: &str, words: &[&str]) -> Option<String> {
     // The caller's PATH may lack the system's programs.
     let mut command = Command::new(program);
     let Output { status, stdout, .. } =

@@ -6,7 +6,7 @@ from pathlib import Path
 from shlex import quote
 
 from client import Json
-from hosts import Host, require
+from hosts import Host, eventually, require
 
 MEMBER = "etcd.service"
 ARCHIVE = "etcd-archive.service"
@@ -110,10 +110,17 @@ class Machine(Host):
         has_line = any(all(word in line for word in words) for line in self.journal(unit, since))
         require(has_line, f"on {self.name}, the journal of {unit} has no line with {words}")
 
-    def findings(self, *ids: str, environment: str = "") -> list[Json]:
+    def whole_report(self, environment: str) -> Json:
+        """On a busy machine, doctor may run out of time before it has looked at the units."""
         result = self.attempt(f"env {environment} etcdctl doctor -w json")
         require(result.stdout.startswith("{"), f"doctor on {self.name} prints no report: {result.stderr}")
-        return [each for each in json.loads(result.stdout)["findings"] if each["id"] in ids]
+        report: Json = json.loads(result.stdout)
+        skipped = [each for each in report["not_checked"] if "services to files and ports" in each]
+        require(not skipped, f"doctor on {self.name} has not checked {skipped}")
+        return report
+
+    def findings(self, *ids: str, environment: str = "") -> list[Json]:
+        return [each for each in eventually(self.whole_report, environment)["findings"] if each["id"] in ids]
 
     def has_finding(self, naming: str, *ids: str) -> None:
         found = json.dumps(self.findings(*ids))

@@ -64,7 +64,18 @@ pub(super) struct Examination {
 pub(super) struct Unit(String);
 
 impl Unit {
-    pub(super) async fn show(unit: &str, properties: &str, deadline: Instant) -> Self {
+    pub(super) async fn show_all(
+        units: impl Iterator<Item = &'static str>,
+        properties: &str,
+        deadline: Instant,
+    ) -> Option<Vec<Self>> {
+        let words = ["show".to_owned(), format!("--property={properties}")];
+        let words = words.into_iter().chain(units.map(str::to_owned)).collect();
+        let shown = output("systemctl", words, deadline).await?;
+        Some(shown.split("\n\n").map(|unit| Self(unit.to_owned())).collect())
+    }
+
+    async fn show(unit: &str, properties: &str, deadline: Instant) -> Self {
         let words = vec!["show".to_owned(), format!("--property={properties}"), unit.to_owned()];
         Self(output("systemctl", words, deadline).await.unwrap_or_default())
     }

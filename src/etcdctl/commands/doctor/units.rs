@@ -1,6 +1,5 @@
 //! What the units of this machine are denied, and which of the member's helpers have failed.
 
-use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::blocking;
@@ -34,16 +33,21 @@ impl Units {
     pub(super) async fn examine(service: &LocalService, deadline: Instant) -> Option<Self> {
         let member = service.installation.clone();
         member.unit().filter(|unit| unit.service.is_systems)?;
-        let states = HELPERS.map(async |(name, trigger)| {
-            let unit = Unit::show(name, "SubState,Result,ExecMainStatus", deadline).await;
-            let trigger = Unit::show(trigger, "ActiveState", deadline).await;
-            let has_failed = matches!(unit.property("SubState"), Some("failed" | "auto-restart"));
-            let failure = unit.property("Result").filter(|_| has_failed).map(|result| {
-                format!("{result}, status {}", unit.property("ExecMainStatus").unwrap_or_default())
+        let names = HELPERS.iter().flat_map(|(name, trigger)| [*name, *trigger]);
+        let properties = "Id,ActiveState,SubState,Result,ExecMainStatus";
+        let Some(shown) = Unit::show_all(names, properties, deadline).await else {
+            return Some(Self::default());
+        };
+        let states = HELPERS.map(|(name, trigger)| {
+            let of = |name, property| {
+                shown.iter().find(|it| it.property("Id") == Some(name))?.property(property)
+            };
+            let has_failed = matches!(of(name, "SubState"), Some("failed" | "auto-restart"));
+            let failure = of(name, "Result").filter(|_| has_failed).map(|result| {
+                format!("{result}, status {}", of(name, "ExecMainStatus").unwrap_or_default())
             });
-            (name, failure, trigger.state().is_some_and(|state| state != "inactive"))
+            (name, failure, of(trigger, "ActiveState").is_some_and(|state| state != "inactive"))
         });
-        let states = join_all(states).await;
         let in_use = states.iter().filter(|(_, failure, is_on)| *is_on || failure.is_some());
         let in_use: Vec<_> = in_use.map(|(name, ..)| *name).collect();
         let denials = blocking(deadline, move || denials(&member, &in_use)).await.flatten();
@@ -63,8 +67,8 @@ impl Units {
         match &self.denials {
             Some(_) => report.checked("the access of this machine's services to files and ports"),
             None => report.unchecked(
-                "the access of this machine's services to files and ports: that takes root, and \
-                 a unit without a root directory or a dynamic user of its own",
+                "the access of this machine's services to files and ports: doctor does not run as \
+                 root or ran out of time, or the unit has a root directory or a dynamic user",
             ),
         }
         report.add_all(self.denials.iter().flatten().map(|denial| denied(denial, is_serving)));
