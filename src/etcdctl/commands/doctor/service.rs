@@ -200,19 +200,21 @@ impl LocalService {
             return url.is_local() || !self.are_endpoints_given;
         };
         let listens = |own: &Url| url.is_local() && own.port() == url.port();
-        member.advertise_client_urls.iter().any(|own| own.authority == url.authority)
+        // The default endpoint is that of the YAML file, whose port a flag or a variable may override.
+        let is_default = |own: &Url| {
+            !self.are_endpoints_given && own.host() == url.host() && url.port() == Some(2379)
+        };
+        member
+            .advertise_client_urls
+            .iter()
+            .any(|own| own.authority == url.authority || is_default(own))
             || member.listen_client_urls.iter().any(listens)
             || (url.is_local() && !self.are_endpoints_given)
     }
 
     /// False on a machine that has the package, and is only a client of this cluster.
     pub(super) fn belongs_to(&self, survey: &Survey) -> bool {
-        // Until a restart, the member serves at other client URLs than changed settings name.
-        let is_listed = |member: &Member| {
-            self.peer_urls().iter().any(|url| member.peer_ur_ls.contains(&url.to_string()))
-        };
         survey.probes.iter().any(|probe| self.is_at(probe))
-            || (!self.are_endpoints_given && self.is_unit() && survey.members.iter().any(is_listed))
     }
 
     /// What the members say on their peer ports, which also respond without a quorum.
