@@ -84,7 +84,8 @@ get_test_tools() {
   local nss=()
   compgen -G '/usr/lib/*/libcurl-nss.so.4' >/dev/null || nss+=(libcurl3-nss:libcurl3-nss)
   dpkg-query --status nss-plugin-pem >/dev/null 2>&1 || nss+=(nss-plugin-pem:nss-plugin-pem)
-  apt_install unshare:util-linux ip:iproute2 openssl:openssl curl:curl systemd-analyze:systemd python3:python3 "${nss[@]}"
+  apt_install unshare:util-linux ip:iproute2 openssl:openssl curl:curl systemd-analyze:systemd python3:python3 \
+    mkfs.ext4:e2fsprogs "${nss[@]}"
 }
 
 get_reference() {

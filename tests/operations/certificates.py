@@ -9,16 +9,16 @@ HOSTS = ["127.0.0.1", "127.0.0.2", "127.0.0.3"]
 
 
 class Certificates:
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, hosts: list[str] = HOSTS) -> None:
         self.folder = folder
         folder.mkdir()
         for name in ("first-ca", "second-ca"):
             self.make(name, ["basicConstraints=critical,CA:TRUE", "keyUsage=keyCertSign,cRLSign"])
         both = self.certificate("first-ca").read_text() + self.certificate("second-ca").read_text()
         self.certificate("both-cas").write_text(both)
-        self.issue("first", "first-ca", HOSTS)
-        self.issue("renewed", "first-ca", HOSTS)
-        self.issue("second", "second-ca", HOSTS)
+        self.issue("first", "first-ca", hosts)
+        self.issue("renewed", "first-ca", hosts)
+        self.issue("second", "second-ca", hosts)
         self.issue("wrong-san", "first-ca", ["127.9.9.9"])
         self.client = ssl.create_default_context(cafile=self.certificate("first-ca"))
         self.client.load_cert_chain(self.certificate("first"), self.key("first"))
@@ -33,7 +33,7 @@ class Certificates:
         extensions = [
             "keyUsage=digitalSignature",
             "extendedKeyUsage=serverAuth,clientAuth",
-            "subjectAltName=" + ",".join(f"IP:{host}" for host in hosts),
+            "subjectAltName=" + ",".join(f"{'IP' if host[0].isdigit() else 'DNS'}:{host}" for host in hosts),
         ]
         self.make(name, extensions, "-CA", str(self.certificate(ca)), "-CAkey", str(self.key(ca)))
 
