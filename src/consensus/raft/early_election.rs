@@ -77,7 +77,7 @@ async fn campaign_if_lost(core: &Core, network: &Network, election: Duration) {
     let leader = own.vote.leader_id.voted_for;
     let members = Arc::clone(&core.server_metrics().borrow_watched().membership_config);
     let others: Vec<u64> = members.voter_ids().filter(|one| ![id, leader].contains(one)).collect();
-    let calls = others.iter().map(|voter| network.leader_loss(*voter, election / SILENCE));
+    let calls = others.iter().map(|voter| network.leader_loss(*voter, election / 2));
     let responses = others.iter().zip(join_all(calls).await);
     let responses = responses.filter_map(|(voter, response)| Some((*voter, response?))).collect();
     if is_successor(id, &own, &responses, members.membership()) {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use openraft::async_runtime::Instant as _;
 use tokio::time::{Instant, sleep};
 
+use super::silence::Silence;
 use crate::node::Core;
 use crate::peers::Network;
 use crate::settings::Settings;
@@ -40,34 +41,35 @@ async fn campaign_on_silence(
     let mut last_campaign = Instant::now();
     let mut known_vote = None;
     let mut vote_changed = last_campaign;
-    let mut failed = 0;
+    let mut has_campaigned = false;
     let mut jitter = random_fraction();
+    let mut waited = Silence::checked_every(election / 2);
     loop {
         let state = core.with_raft_state(|state| {
-            let silence = state.vote_last_modified().map(|heard| heard.elapsed());
-            (state.server_state.is_leader(), *state.vote_ref(), silence)
+            (state.server_state.is_leader(), *state.vote_ref(), state.vote_last_modified())
         });
-        let (leads, vote, silence) = state.await.ok()?;
+        let (leads, vote, heard) = state.await.ok()?;
         if known_vote.replace(vote) != Some(vote) {
             vote_changed = Instant::now();
         }
         if leads {
             last_campaign = Instant::now();
-            failed = 0;
+            has_campaigned = false;
         }
         let since_campaign = last_campaign.elapsed();
-        let silence = silence.filter(|silence| *silence < since_campaign);
+        let silence = heard.map(|heard| heard.elapsed()).filter(|it| *it < since_campaign);
         let timeout = if vote.committed && silence.is_some() {
-            failed = 0;
+            has_campaigned = false;
             network.forget_longer_log();
             first_timeout(election, jitter)
         } else if network.has_seen_longer_log() {
             // A voter has a longer log: delay, or without pre-vote we would disrupt its campaign.
-            election + retry_timeout(election, failed, jitter)
+            election + retry_timeout(election, has_campaigned, jitter)
         } else {
-            retry_timeout(election, failed, jitter)
+            retry_timeout(election, has_campaigned, jitter)
         };
-        let left = timeout.saturating_sub(silence.unwrap_or(since_campaign));
+        let waited = waited.since((heard, last_campaign), silence.unwrap_or(since_campaign));
+        let left = timeout.saturating_sub(waited);
         let syncing = time_for_syncs(wal_latency.newest_sync(), settings.heartbeat);
         let left = left.max(syncing.saturating_sub(vote_changed.elapsed()));
         if left.is_zero() {
@@ -76,7 +78,7 @@ async fn campaign_on_silence(
             core.trigger().elect(settings.pre_vote).await.ok()?;
             last_campaign = Instant::now();
             jitter = random_fraction();
-            failed = failed.saturating_add(1);
+            has_campaigned = true;
         } else {
             // Wake early: granting a vote during the sleep can shorten the wait before campaigning,
             // to no less than half an election timeout.
@@ -92,10 +94,9 @@ fn first_timeout(election: Duration, jitter: f64) -> Duration {
 }
 
 /// The timeout after a start, a campaign or a granted vote. Votes split when members campaign
-/// within one message delay of each other, so the random spread doubles with each `failed`
-/// campaign.
-fn retry_timeout(election: Duration, failed: u32, jitter: f64) -> Duration {
-    let spread = (0.15 * f64::from(1 << failed.min(3))).min(1.0);
+/// within one message delay of each other, so after a campaign the random spread is as wide as etcd's.
+fn retry_timeout(election: Duration, has_campaigned: bool, jitter: f64) -> Duration {
+    let spread = if has_campaigned { 1.0 } else { 0.15 };
     election.mul_f64(0.5 + spread * jitter)
 }
 
@@ -125,11 +126,12 @@ mod tests {
     }
 
     #[test]
-    fn failed_campaigns_spread_the_next_ones_up_to_an_election_timeout() {
-        let spread = |failed| {
-            let [min, max] = [0.0, 1.0].map(|jitter| retry_timeout(ELECTION, failed, jitter));
+    fn a_failed_campaign_spreads_the_next_one_over_an_election_timeout() {
+        let spread = |has_campaigned| {
+            let [min, max] =
+                [0.0, 1.0].map(|jitter| retry_timeout(ELECTION, has_campaigned, jitter));
             (max - min).as_millis()
         };
-        assert_eq!([0, 1, 2, 3, u32::MAX].map(spread), [150, 300, 600, 1000, 1000]);
+        assert_eq!([false, true].map(spread), [150, 1000]);
     }
 }

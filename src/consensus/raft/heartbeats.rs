@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 
+use super::silence::Silence;
 use crate::node::Core;
 use crate::peers::Links;
 use crate::propose::proposer::Shared;
@@ -29,6 +30,7 @@ pub(crate) async fn run_heartbeats(
     let mut last = Instant::now();
     let mut heard_at = last;
     let mut acked = None;
+    let mut silence = Silence::checked_every(2 * every);
     loop {
         while !core.server_metrics().borrow_watched().state.is_leader() {
             let Some(Ok(())) = stop.until(role.changed()).await else { return };
@@ -50,7 +52,7 @@ pub(crate) async fn run_heartbeats(
                 heard_at = now;
                 acked = metrics.last_quorum_acked;
             }
-            now.duration_since(heard_at)
+            silence.since(heard_at, now.duration_since(heard_at))
         };
         if !send(&core, leads, should_send(unacknowledged, shared.limits.election)).await {
             // The leadership task reports why openraft has stopped.

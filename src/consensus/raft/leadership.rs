@@ -1,12 +1,13 @@
 //! Tracks the current leader and term for the rest of the server, and notices when openraft stops.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use openraft::async_runtime::{Instant, WatchReceiver};
 use openraft::metrics::RaftServerMetrics;
+use openraft::type_config::alias::InstantOf;
 use tokio::sync::watch;
 
+use super::silence::Silence;
 use super::types::TypeConfig;
 use crate::node::Core;
 use crate::peers::Links;
@@ -49,8 +50,12 @@ pub(crate) async fn track_leadership(
     let server = core.server_metrics();
     let mut applied = shared.progress.watch_applied();
     let mut recheck = ticks(shared.limits.election / 4);
+    let mut silence = Silence::checked_every(shared.limits.election / 2);
     loop {
-        let heard = is_heard(&core, shared.limits.election).await;
+        // openraft remembers a leader until the next one, but etcd's clients expect "no leader".
+        let heard = last_contact(&core)
+            .await
+            .is_some_and(|at| silence.since(at, at.elapsed()) <= 2 * shared.limits.election);
         let observed = {
             let server = server.borrow_watched();
             links.learn(server.membership_config.membership());
@@ -73,26 +78,18 @@ pub(crate) async fn track_leadership(
     }
 }
 
-/// Whether there was contact within two election timeouts: with a quorum if this member leads, else
-/// with the leader. openraft remembers a leader until the next one, but etcd's clients expect "no
-/// leader".
-async fn is_heard(core: &Core, election: Duration) -> bool {
-    let limit = 2 * election;
+/// The time of the last contact: with a quorum if this member leads, else with the leader.
+async fn last_contact(core: &Core) -> Option<InstantOf<TypeConfig>> {
     let leading = {
         let metrics = core.metrics();
         let metrics = metrics.borrow_watched();
-        let id = *core.node_id();
-        let alone = metrics.membership_config.voter_ids().eq([id]);
-        let acked = metrics.last_quorum_acked.as_ref();
-        let heard = alone || acked.is_none_or(|acked| acked.elapsed() <= limit);
-        metrics.state.is_leader().then_some(heard)
+        let is_alone = metrics.membership_config.voter_ids().eq([*core.node_id()]);
+        let acked = metrics.last_quorum_acked.filter(|_| !is_alone);
+        metrics.state.is_leader().then(|| acked.map_or_else(Instant::now, |acked| *acked))
     };
     match leading {
-        Some(heard) => heard,
-        None => {
-            let heard = core.with_raft_state(|state| state.vote_last_modified()).await;
-            heard.ok().flatten().is_some_and(|heard| heard.elapsed() <= limit)
-        }
+        Some(heard) => Some(heard),
+        None => core.with_raft_state(|state| state.vote_last_modified()).await.ok().flatten(),
     }
 }
 
