@@ -159,6 +159,11 @@ impl SnapshotReceiver {
                 tracing::info!(chunk, "receiving database snapshot resumes");
                 return Ok(kept);
             }
+            // Creating a database takes over a hundred syncs. On a slow disk the sender gives up
+            // meanwhile, and would do so again at each new transfer.
+            Some(kept) if kept.receiver.wanted() == 0 => {
+                return Ok(Partial { transfer: head.transfer, ..kept });
+            }
             other => other,
         };
         let Some(intake) = self.intake.clone() else {

@@ -105,6 +105,29 @@ async fn a_snapshot_is_not_resent_when_only_the_response_was_lost() {
     assert_eq!(supervisor.shutdown(LONG).await, Vec::<String>::new());
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_transfer_takes_over_a_database_that_has_received_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let (data, intake) = snapshot_inbox(&dir);
+    let supervisor = Supervisor::new();
+    let (node, state) = start(&data, intake, &supervisor).await;
+    let vote = Vote::new_committed(1, 2);
+    let valid = data.state();
+    let created = || {
+        let entries = std::fs::read_dir(valid.parent().unwrap()).unwrap();
+        let mut paths = entries.map(|entry| entry.unwrap().path());
+        let fresh = paths.find(|path| path.is_dir() && *path != valid).unwrap();
+        fresh.join("version").metadata().unwrap().modified().unwrap()
+    };
+    assert_eq!(send(&node, vote, 5, &[]).await, [Answer::Wanted(0)]);
+    let first = created();
+    assert_eq!(send(&node, vote, 6, &[]).await, [Answer::Wanted(0)]);
+    assert_eq!(created(), first);
+    let taken = Answer::Vote(wire::from_vote(&vote));
+    assert_eq!(send(&node, vote, 7, &state).await, [Answer::Wanted(0), taken]);
+    assert_eq!(supervisor.shutdown(LONG).await, Vec::<String>::new());
+}
+
 #[tokio::test]
 async fn a_partial_snapshot_is_deleted_when_the_sender_does_not_resume() {
     let dir = tempfile::tempdir().unwrap();
