@@ -79,7 +79,7 @@ groups:
         expr: etcd_rs_disk_space_low{job="etcd"} == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: the disk is nearly full, so the member rejects writes"
+          summary: "{{ $labels.instance }}: the disk is nearly full, so the member rejects writes, or soon will"
           runbook: /usr/share/doc/etcd/docs/runbooks/disk-full.md
       - alert: EtcdQuotaNearlyUsed
         expr: etcd_mvcc_db_total_size_in_use_in_bytes{job="etcd"} / etcd_server_quota_backend_bytes{job="etcd"} > 0.85

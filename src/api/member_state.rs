@@ -43,7 +43,7 @@ impl Backend {
     }
 
     pub(super) fn lacks_disk_space(&self) -> bool {
-        self.disk.room() < FreeSpace::Ample
+        self.disk.room_for_requests() < FreeSpace::Ample
     }
 
     /// The errors of certificate and key files that failed to reload.
@@ -72,6 +72,11 @@ impl Backend {
 
     /// Waits up to the request timeout until a Raft entry commits.
     pub(super) async fn commit(&self) -> Result<(), String> {
+        // A single member commits with only its own disk, so a fast disk is proof enough.
+        let is_alone = self.node.status().is_leader && self.node.members().len() == 1;
+        if is_alone && self.disk.slow().is_none() {
+            return Ok(());
+        }
         self.node
             .check_commit()
             .await

@@ -25,10 +25,6 @@ impl Node {
     /// Proposes a no-op and waits until any new entry is committed and applied locally. Call it
     /// after a linearizable read, so that entries committed earlier do not count.
     pub async fn check_commit(&self) -> Result<(), ProposeError> {
-        // A single-member cluster commits with only its own disk, which is monitored separately.
-        if self.status().is_leader && self.members().len() == 1 {
-            return Ok(());
-        }
         let began = Instant::now();
         let applied = self.status().applied;
         let check = async {

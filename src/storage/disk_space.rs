@@ -221,6 +221,11 @@ impl Space {
         self.refresh();
     }
 
+    /// Whether a write to the state database has failed for lack of space, and waits to be retried.
+    pub fn is_state_stalled(&self) -> bool {
+        self.inner.state_is_stalled.load(Ordering::Relaxed)
+    }
+
     /// Whether free disk space is monitored, so that a full disk makes writes wait, not fail.
     pub(super) fn is_watched(&self) -> bool {
         !self.inner.volumes.is_empty()

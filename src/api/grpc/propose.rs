@@ -46,7 +46,7 @@ pub(crate) fn check_prefix_quotas(
 
 /// Checks disk space, the quota and the request itself, in etcd's order.
 pub(crate) async fn check_write(backend: &Backend, op: &Op) -> Result<(), Status> {
-    match backend.disk.room() {
+    match backend.disk.room_for_requests() {
         FreeSpace::Ample => {}
         FreeSpace::Low if quota::cost(op) == 0 => {}
         FreeSpace::Low | FreeSpace::Full => return Err(errors::no_space()),

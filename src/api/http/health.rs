@@ -38,8 +38,8 @@ impl Health {
         Router::new().route("/health", any(serve)).with_state(self)
     }
 
-    /// Checks alarms, damage, the leader, disk latency, a read and a commit, in this order. The
-    /// first failure is the reason.
+    /// Checks alarms, damage, the leader, a read and a commit, in this order. The first failure is
+    /// the reason. A slow disk only explains a failure: it may be as slow on all members.
     async fn verdict(&self, excluded: &[&str], serializable: bool) -> Result<(), String> {
         for alarm in self.backend.alarms() {
             let name = alarm.as_str_name();
@@ -59,12 +59,16 @@ impl Health {
             tracing::warn!("serving /health false; no leader");
             return Err(String::from("RAFT NO LEADER"));
         }
-        if let Some(took) = self.backend.disk.slow().filter(|_| !serializable) {
-            tracing::warn!(took = ?took, "serving /health false; the disk is slow");
-            return Err(format!(
+        let served = self.read_and_commit(serializable).await;
+        served.map_err(|reason| match self.backend.disk.slow().filter(|_| !serializable) {
+            Some(took) => format!(
                 "DISK SLOW: a sync of the log took {took:.1?}, longer than the election timeout"
-            ));
-        }
+            ),
+            None => reason,
+        })
+    }
+
+    async fn read_and_commit(&self, serializable: bool) -> Result<(), String> {
         self.backend.read(!serializable).await.map_err(|error| {
             tracing::warn!(error, "serving /health false; Range fails");
             format!("RANGE ERROR:{error}")

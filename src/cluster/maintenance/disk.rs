@@ -1,12 +1,14 @@
 //! Watches the disk: free space, the latency of WAL syncs, and WAL failures.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 
 use super::better_disk::{DiskFault, transfer_to_better_disk};
+use etcd_base::failpoint::scaled;
 use etcd_base::tasks::{Stage, Supervisor, ticks, until_tick};
 use etcd_base::telemetry::metrics::{IntCounter, IntGauge, Registry};
 use etcd_consensus::Node;
@@ -15,6 +17,11 @@ use etcd_storage::wal::Wal;
 
 /// Maximum interval between two checks of the disk.
 const INTERVAL: Duration = Duration::from_millis(250);
+/// Requests may use the free space that is left at a shortage divided by this number. They take
+/// their size in the WAL, the journal and a table, and the rest is for emptying the disk.
+const ALLOWANCE_DIVISOR: u64 = 8;
+/// This much fits in the WAL's allocated segments and in memory, without any free space.
+const MIN_ALLOWANCE: u64 = 1 << 20;
 
 pub struct DiskParts {
     pub space: Space,
@@ -40,13 +47,16 @@ pub struct DiskWatch {
     space: Space,
     wal: Wal,
     slow: Arc<Mutex<Option<Duration>>>,
+    /// The value of [`Wal::written`] at which the allowance of the present shortage ends.
+    allowance_end: Arc<AtomicU64>,
 }
 
 impl DiskWatch {
     pub fn start(parts: DiskParts) -> Self {
         let space = parts.space.clone();
         let wal = parts.wal.clone();
-        let watch = Self { space, wal, slow: Arc::default() };
+        let allowance_end = Arc::new(AtomicU64::new(u64::MAX));
+        let watch = Self { space, wal, slow: Arc::default(), allowance_end };
         let own = watch.clone();
         let supervisor = parts.supervisor.clone();
         supervisor.spawn_until_stop("disk", Stage::Maintenance, async move {
@@ -69,6 +79,24 @@ impl DiskWatch {
             (false, false) => FreeSpace::Ample,
         };
         self.space.room().min(log)
+    }
+
+    /// Like [`Self::room`], but ample until requests have used an allowance. A disk that another
+    /// program has filled then stops a quiet cluster only long after the alert, as with the Go etcd.
+    pub fn room_for_requests(&self) -> FreeSpace {
+        let room = self.room();
+        if room == FreeSpace::Ample || self.wal.is_stalled() || self.space.is_state_stalled() {
+            return room;
+        }
+        let is_usable = room == FreeSpace::Low && !self.wal.low_space();
+        let usable = if is_usable { self.space.free() / ALLOWANCE_DIVISOR } else { 0 };
+        let written = self.wal.written();
+        let end = written.saturating_add(usable.max(scaled(MIN_ALLOWANCE)));
+        if written < self.allowance_end.fetch_min(end, Ordering::Relaxed) {
+            FreeSpace::Ample
+        } else {
+            room
+        }
     }
 
     /// The duration of a current or recent WAL sync, if it exceeds the election timeout.
@@ -109,6 +137,8 @@ impl DiskWatch {
             }
             self.space.log_is_short(parts.wal.low_space());
             self.space.set_log_stalled(parts.wal.is_stalled());
+            // The allowance also shrinks through entries that other members have accepted.
+            self.room_for_requests();
             self.check_sync_latency(parts.election, &metrics);
         }
     }
@@ -124,6 +154,9 @@ impl DiskWatch {
             if let Ok(now) = spawn_blocking(move || space.refresh()).await {
                 self.report_space(before, now, &metrics);
             }
+            if self.room() == FreeSpace::Ample {
+                self.allowance_end.store(u64::MAX, Ordering::Relaxed);
+            }
         }
     }
 
@@ -135,7 +168,7 @@ impl DiskWatch {
                 tracing::warn!(
                     free,
                     "by-quota" = self.space.is_by_quota(),
-                    "the disk is nearly full; writes are refused until space is freed"
+                    "the disk is nearly full; writes will soon be refused, until space is freed"
                 );
             } else {
                 tracing::info!(free, ?before, "there is room on the disk; writes are accepted");
@@ -185,7 +218,7 @@ impl Metrics {
             ),
             low: registry.gauge(
                 "etcd_rs_disk_space_low",
-                "1 while writes are refused for lack of disk space.",
+                "1 while disk space is so low that writes are refused, or soon will be.",
             ),
             slow: registry.gauge(
                 "etcd_rs_disk_slow",

@@ -336,6 +336,11 @@ impl Wal {
         fault.or_else(|| self.inner.spares.fault().map(|fault| fault.to_error()))
     }
 
+    /// The bytes that were written since the WAL was opened.
+    pub fn written(&self) -> u64 {
+        self.inner.spares.written()
+    }
+
     /// Whether preparing a spare segment failed because the disk is nearly full.
     pub fn low_space(&self) -> bool {
         self.inner.spares.low_space()

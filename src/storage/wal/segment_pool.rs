@@ -73,6 +73,8 @@ pub(crate) struct SegmentPool {
     hurry: AtomicBool,
     /// Bytes written to the WAL since the last prefill began.
     appended: AtomicU64,
+    /// Bytes written to the WAL since it was opened.
+    written: AtomicU64,
     low_space: AtomicBool,
     /// Whether a WAL write is waiting for disk space.
     stalled: AtomicBool,
@@ -96,6 +98,7 @@ impl SegmentPool {
             published: Condvar::new(),
             hurry: AtomicBool::new(false),
             appended: AtomicU64::new(0),
+            written: AtomicU64::new(0),
             low_space: AtomicBool::new(false),
             stalled: AtomicBool::new(false),
         }
@@ -159,6 +162,11 @@ impl SegmentPool {
 
     pub(crate) fn count_appended(&self, bytes: u64) {
         self.appended.fetch_add(bytes, Ordering::Relaxed);
+        self.written.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn written(&self) -> u64 {
+        self.written.load(Ordering::Relaxed)
     }
 
     /// Queues purged segments for removal, oldest first.

@@ -200,6 +200,33 @@ async fn a_full_disk_stops_writes_and_nothing_else_until_space_returns() {
     assert_eq!(read_all(&mut session, false).await, held + 1);
 }
 
+/// The Go etcd does, with the WAL that it has allocated ahead.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_quiet_member_goes_on_writing_when_another_program_fills_the_disk() {
+    for left in [NEARLY_FULL, 0] {
+        let subject = Subject::new(&[]);
+        let Some(disk) = SmallDisk::mount(subject.home()) else { return };
+        let (mut process, url) = disk.start(&subject);
+        let get = |path| http::request(url.trim_start_matches("http://"), "GET", path);
+        let ballast = disk.leave_free(left);
+        let is_low = || get("/metrics").body.contains("\netcd_rs_disk_space_low 1");
+        eventually("the alert's metric", || is_low().then_some(()));
+        let mut session = Session::connect(&url).await;
+        for number in 0..100 {
+            let request = put_request(&format!("key/quiet/{number}"), "v");
+            within("a put", session.kv.put(request)).await.unwrap();
+        }
+        assert_eq!(get("/health").status, 200);
+        let held = 100 + within("the writer", write_until_full(url.clone())).await;
+        assert!(get("/health").body.contains("ALARM NOSPACE"));
+
+        process.kill();
+        fs::remove_file(ballast).unwrap();
+        let (_process, url) = disk.start(&subject);
+        assert_eq!(read_all(&mut Session::connect(&url).await, false).await, held);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_start_needs_no_free_space_whether_it_is_forced_or_not() {
     for (is_orderly, is_forced) in [(true, "true"), (false, "true"), (false, "false")] {

@@ -93,7 +93,9 @@ fn set(survey: &Survey, finding: Finding, text: &str, name: &'static str, value:
 fn full_disk(survey: &Survey, Seen { name, probe, .. }: &Seen<'_>) -> Option<Finding> {
     let free = byte_size(probe.metrics.value("etcd_rs_disk_free_bytes")? as u64);
     probe.metrics.is_set("etcd_rs_disk_space_low").then(|| {
-        let summary = format!("The disk of {name} is nearly full, so the member refuses writes.");
+        let summary = format!(
+            "The disk of {name} is nearly full, so the member refuses writes, or soon will."
+        );
         let finding = Finding::new(Severity::Critical, "disk-full", summary)
             .evidence([format!("{free} are free")]);
         match &survey.pods {

@@ -72,12 +72,7 @@ async fn a_leader_whose_disk_stalls_is_replaced_and_says_so() {
                 let rest = others(cluster, slow);
                 cluster.leader_of(&rest).await;
                 workload.progress(40).await;
-                // Retry: until the member learns of the new leader, its health check reports "no
-                // leader" instead.
-                eventually("the slow disk to be the reason of a bad health", || {
-                    let response = http::request(&member.client_address(), "GET", "/health");
-                    (response.status == 503 && response.body.contains("DISK SLOW")).then_some(())
-                });
+                assert_eq!(cluster.metric(slow, "etcd_rs_disk_slow"), Some(1.0));
                 std::fs::remove_file(&rules).unwrap();
             })
             .await;
@@ -99,6 +94,9 @@ async fn on_storage_that_is_slow_for_all_the_leader_stays_and_every_write_succee
     }
     assert_eq!(cluster.metric(before.1, "etcd_rs_disk_slow_total"), Some(1.0));
     assert_eq!(cluster.leadership().await, before);
+    for member in &cluster.members {
+        assert_eq!(http::request(&member.http_address(), "GET", "/health").status, 200);
+    }
 
     let stuck = before.1;
     let rules = cluster.members[stuck].home().join("rules");
