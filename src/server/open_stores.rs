@@ -26,7 +26,7 @@ use etcd_storage::location_mark;
 use etcd_storage::wal::{self, Recovered, Synced, Wal, WalOptions};
 
 /// A WAL sync that takes longer is logged, as in etcd.
-const SLOW_SYNC: Duration = Duration::from_secs(1);
+pub(super) const SLOW_SYNC: Duration = Duration::from_secs(1);
 const SPACE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// What the stores of a starting member are opened with.

@@ -1,9 +1,10 @@
-//! Pings systemd's watchdog while the Raft loop and the apply thread respond and no write to the
-//! WAL or the state is stuck. Otherwise the pings stop, and systemd kills the process.
+//! Pings systemd's watchdog while the Raft loop and the apply thread respond, or wait for the disk.
+//! Otherwise the pings stop, and systemd kills the process.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::open_stores::SLOW_SYNC;
 use etcd_base::systemd::Notifier;
 use etcd_base::tasks::{Stage, Supervisor};
 use etcd_consensus::Node;
@@ -37,7 +38,7 @@ impl Parts {
     async fn alive(&self, interval: Duration) {
         tokio::select! {
             () = self.responsive(interval) => {}
-            // A restart would not end a wait for disk space or defragmentation, so keep pinging.
+            // A restart would not end these waits, and all members may have the same disk.
             () = self.until_wait_is_expected(interval) => {}
         }
     }
@@ -45,13 +46,15 @@ impl Parts {
     async fn responsive(&self, interval: Duration) {
         // If Raft has stopped, the supervisor reports that and ends the process.
         let _ = self.node.ping().await;
-        while self.wal.latency().at_work().max(self.reader.at_work()) >= interval {
+        while self.reader.at_work() >= interval {
             tokio::time::sleep(pause(interval)).await;
         }
     }
 
     async fn until_wait_is_expected(&self, interval: Duration) {
-        while !may_wait(&self.space, &self.reader) {
+        let latency = self.wal.latency();
+        let is_disk_slow = || latency.at_work().max(latency.slowest_sync()) > SLOW_SYNC;
+        while !is_disk_slow() && !may_wait(&self.space, &self.reader) {
             tokio::time::sleep(pause(interval)).await;
         }
     }

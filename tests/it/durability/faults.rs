@@ -136,28 +136,16 @@ async fn a_disk_slower_than_the_election_timeout_is_reported() {
     // A busy disk must not reach the timeout on its own.
     let subject = Subject::new(&["--election-timeout=1500"]);
     let (process, url) = subject.start_on_shim(&[]).serving("a start");
-    let health = |query| http::request(address(&url), "GET", &format!("/health{query}"));
-    assert_eq!(health("").status, 200);
     subject.set_rules("sync .wal slow 3000");
     let mut session = Session::connect(&url).await;
     within("a slow put", session.kv.put(put_request("key/0", "v"))).await.unwrap();
-    let response = eventually("a bad health", || {
-        let response = health("");
-        (response.status == 503).then_some(response)
-    });
-    assert!(
-        response.body.contains("\"reason\":\"DISK SLOW: a sync of the log took"),
-        "{}",
-        response.body
-    );
-    assert_eq!(health("?serializable=true").status, 200, "a slow disk is no reason to kill");
+    let health = http::request(address(&url), "GET", "/health");
+    assert_eq!(health.status, 200, "the member serves, although slowly");
     let metrics = http::request(address(&url), "GET", "/metrics").body;
     assert!(metrics.contains("\netcd_rs_disk_slow 1\n"), "{metrics}");
     assert!(metrics.contains("\netcd_rs_disk_slow_total 1\n"), "{metrics}");
     let warning = "the disk is slower than the election timeout";
     eventually(warning, || process.output().into_iter().find(|line| line.contains(warning)));
-    subject.clear_rules();
-    eventually("a good health", || (health("").status == 200).then_some(()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -217,9 +205,33 @@ async fn without_room_for_its_index_checkpoint_a_member_goes_on_and_starts_from_
     assert_eq!(count(&mut session).await, written + 1);
 }
 
-/// An fsync that hangs must stop the systemd watchdog notifications.
+/// A restart does not cure a disk, and the disks of all members may hang at once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stuck_disk_stops_watchdog_notifications() {
+async fn a_stuck_disk_fails_the_health_check_but_not_the_watchdog() {
+    let manager = Manager::new();
+    let subject = Subject::new(&["--election-timeout=500"]);
+    let path = manager.path();
+    let environment = [("NOTIFY_SOCKET", path.to_str().unwrap()), ("WATCHDOG_USEC", "1000000")];
+    let (mut process, url) = subject.start_on_shim(&environment).serving("a start");
+    manager.wait_for("WATCHDOG=1");
+    let mut session = Session::connect(&url).await;
+    subject.set_rules("sync .wal slow 3600000");
+    within("the write", session.kv.put(put_request("key/0", "v"))).await.unwrap_err();
+    let health = http::request(address(&url), "GET", "/health");
+    assert_eq!(health.status, 503);
+    assert!(
+        health.body.contains("\"reason\":\"DISK SLOW: a sync of the log took"),
+        "{}",
+        health.body
+    );
+    let alive = http::request(address(&url), "GET", "/health?serializable=true");
+    assert_eq!(alive.status, 200, "a hung disk is no reason to kill");
+    assert!(manager.receives_within(Duration::from_secs(30), "WATCHDOG=1"));
+    process.kill();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_state_database_that_is_stuck_beside_a_working_wal_stops_watchdog_notifications() {
     let manager = Manager::new();
     let subject = Subject::new(&[]);
     let path = manager.path();
@@ -227,16 +239,12 @@ async fn a_stuck_disk_stops_watchdog_notifications() {
     let (_process, url) = subject.start_on_shim(&environment).serving("a start");
     manager.wait_for("WATCHDOG=1");
     let mut session = Session::connect(&url).await;
-    subject.set_rules("sync .wal slow 8000");
+    subject.set_rules("write .jnl slow 8000");
     // A healthy member notifies the watchdog twice a second.
     let period = Duration::from_secs(3);
-    let silence = async {
-        eventually("silence", || (!manager.receives_within(period, "WATCHDOG=1")).then_some(()));
-        subject.clear_rules();
-    };
-    let write = within("the write", session.kv.put(put_request("key/0", "v")));
-    let (_may_time_out, ()) = tokio::join!(write, silence);
-    // The notifications resume once the fsync returns, and the write takes effect.
+    within("the write", session.kv.put(put_request("key/0", "v"))).await.unwrap();
+    eventually("silence", || (!manager.receives_within(period, "WATCHDOG=1")).then_some(()));
+    subject.clear_rules();
     manager.wait_for("WATCHDOG=1");
     comes_true("the key", async || (count(&mut session).await == 1).then_some(())).await;
 }
