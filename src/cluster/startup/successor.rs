@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use super::inquiry::parse;
@@ -32,6 +33,7 @@ pub async fn check_not_replaced(
     let members = node.members();
     let others = members.iter().filter(|member| member.id != node.id());
     let departure = node.departure();
+    let ids = Vec::from_iter(others.clone().map(|member| member.id));
     let urls = parse(others.flat_map(|member| &member.peer_urls).chain(&departure.peer_urls));
     let urls = probe::distinct(config, urls);
     let successor = |cluster: &ListedCluster| {
@@ -44,7 +46,18 @@ pub async fn check_not_replaced(
         None => MAX_TIMEOUT.min(2 * config.member.election_timeout),
     };
     let dialer = Dialer::for_member(config, credentials);
-    let lists = probe::clusters(&urls, dialer, limit, |_, it| successor(it).is_some()).await;
+    // A member that accepts this one's calls has the same history. Those calls may go through its
+    // tunnel while the lookup of its name still waits for a silent name server.
+    let all_accept = async {
+        sleep(limit / 2).await;
+        departure.is_empty()
+            && !join_all(ids.iter().map(|id| node.responds(*id))).await.contains(&false)
+    };
+    let lists = tokio::select! {
+        biased;
+        lists = probe::clusters(&urls, dialer, limit, |_, it| successor(it).is_some()) => lists,
+        true = all_accept => return Ok(()),
+    };
     match lists.views.iter().find_map(|(_, cluster)| successor(cluster)) {
         Some(successor) => {
             node.give_way_to(successor);
