@@ -9,7 +9,7 @@ The machines are `leader`, `follower`, `other` and `all`. They keep these names 
   restart MACHINE  SIGTERM, and a start after the exit
   bootstrap        the members start for the first time during the condition
   tls              mutual TLS on both ports
-  heavy            a second client overwrites large values and compacts
+  heavy            further clients overwrite large values, compact and read
 """
 
 import random

@@ -94,6 +94,12 @@ class Load:
         await self.send(machine, "GET /health")
         self.healthy.append(time.monotonic())
 
+    async def read(self, machine: Machine, _: int) -> None:
+        """A read that waits for the disk must not hold up the member's other work."""
+        key = random.choice(self.writes).key if self.writes else encode("w/")
+        await self.call(machine, "maintenance/status")
+        await self.call(machine, "kv/range", key=key, serializable=True)
+
     async def overwrite(self, machine: Machine, number: int) -> None:
         response = await self.call(machine, "kv/put", key=encode("large"), value=self.value)
         if number % PUTS_PER_COMPACTION == 0:
@@ -115,6 +121,6 @@ class Load:
     async def run(self, is_heavy: bool) -> None:
         clients = [self.repeat(self.write, WRITE_INTERVAL), self.repeat(self.probe, PROBE_INTERVAL)]
         if is_heavy:
-            clients.append(self.repeat(self.overwrite, HEAVY_INTERVAL))
+            clients += [self.repeat(action, HEAVY_INTERVAL) for action in (self.overwrite, self.read)]
         with contextlib.suppress(asyncio.CancelledError):
             await asyncio.gather(*clients)
