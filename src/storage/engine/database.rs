@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use fjall::{AbstractTree, CompressionType, Keyspace};
+use parking_lot::Mutex;
 
+use super::checksums::Checksums;
 use super::{Options, StorageError};
 use crate::fjall_workarounds::journal::Cut;
 use crate::keyspace::Space;
@@ -26,6 +28,8 @@ pub(crate) struct Database {
     pub(super) spaces: [Keyspace; 6],
     /// fjall's error counters at the time this database was opened.
     pub(super) errors_before: EngineErrors,
+    /// The checksums of the contents, once they have been computed.
+    pub(super) checksums: Mutex<Option<Checksums>>,
 }
 
 impl Database {
@@ -49,7 +53,7 @@ impl Database {
         };
         let [a, b, c, d, e, f] = Space::ALL;
         let spaces = [open(a)?, open(b)?, open(c)?, open(d)?, open(e)?, open(f)?];
-        Ok(Self { db, spaces, errors_before })
+        Ok(Self { db, spaces, errors_before, checksums: Mutex::new(None) })
     }
 
     pub(crate) fn space(&self, space: Space) -> &Keyspace {

@@ -127,6 +127,7 @@ impl Engine {
             _writeback: Writeback::of(&[dir.to_path_buf(), tables]),
         };
         let engine = Self { inner: Opaque::new(inner) };
+        engine.verify_checksums(&*engine.database()?)?;
         engine.retry_while_full(reopen::flush_recovered)?;
         engine.undo_runs()?;
         failpoint::hit(Point::StartState);
@@ -292,6 +293,7 @@ impl Engine {
             count += 1;
         }
         ingestion.finish().map_err(|e| E::from(failed()(e)))?;
+        *database.checksums.lock() = None;
         Ok(count)
     }
 
@@ -372,6 +374,7 @@ impl Batch {
     }
 }
 
+mod checksums;
 mod database;
 mod encrypted;
 mod gathering;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use fjall::{Readable, Snapshot};
 
 use super::runs::{RunScan, UnwrittenRuns};
-use super::{Database, Engine};
+use super::{Database, Engine, checksums};
 use crate::error::StorageError;
 use crate::fjall_workarounds::pending_writes::Layers;
 use crate::keyspace::Space;
@@ -152,6 +152,9 @@ impl Scan {
         };
         let (key, value) =
             guard.into_inner().map_err(|error| self.engine.read_error(database, "scan", error))?;
+        if self.space == Space::Meta && *key == *checksums::KEY {
+            return self.in_fjall();
+        }
         self.engine.decrypt(self.space, (key.into(), value.into())).map(Some)
     }
 

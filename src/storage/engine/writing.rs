@@ -12,7 +12,7 @@ use fjall::{AbstractTree, PersistMode};
 
 use super::{Database, Engine, StorageError};
 use crate::disk_space::FreeSpace;
-use crate::fjall_workarounds::pending_writes::{Changes, size_of};
+use crate::fjall_workarounds::pending_writes::{Changes, Keys, size_of};
 use crate::fjall_workarounds::write_stall;
 use crate::keyspace::Space;
 use etcd_base::failpoint::{self, Point};
@@ -41,11 +41,14 @@ impl Engine {
     ) -> Result<(), StorageError> {
         let encrypted = self.encrypt_all(changes)?;
         let changes = encrypted.as_ref().unwrap_or(changes);
-        self.make_room(database, changes)?;
+        let (sums, meta) = self.checksums_after(database, changes)?.unzip();
+        let spaces = changes.spaces().filter(|(space, _)| *space != Space::Meta);
+        let spaces: Vec<_> = spaces.chain(meta.iter().map(|keys| (Space::Meta, keys))).collect();
+        self.make_room(database, &spaces)?;
         let mut batch = database.db.batch();
-        for (space, keys) in changes.spaces() {
-            let keyspace = database.space(space);
-            for (key, value) in keys {
+        for (space, keys) in &spaces {
+            let keyspace = database.space(*space);
+            for (key, value) in *keys {
                 match value {
                     Some(value) => batch.insert(keyspace, key.clone(), value.clone()),
                     None => batch.remove(keyspace, key.clone()),
@@ -55,15 +58,18 @@ impl Engine {
         // fjall seals a memtable that a single batch overfills. Hold its flush lock until the
         // journal is synced.
         let too_large =
-            changes.spaces().filter(|(space, keys)| size_of(keys) > space.max_memtable_bytes());
+            spaces.iter().filter(|(space, keys)| size_of(keys) > space.max_memtable_bytes());
         let unwritten: Vec<_> =
-            too_large.map(|(space, _)| database.space(space).tree.get_flush_lock()).collect();
+            too_large.map(|(space, _)| database.space(*space).tree.get_flush_lock()).collect();
         batch.commit().map_err(self.failed("commit"))?;
+        if sums.is_some() {
+            *database.checksums.lock() = sums;
+        }
         if !unwritten.is_empty() {
             self.sync(database)?;
         }
         drop(unwritten);
-        for (space, _) in changes.spaces() {
+        for (space, _) in spaces {
             self.inner.memtables.retain(space, database.space(space));
         }
         Ok(())
@@ -71,18 +77,22 @@ impl Engine {
 
     /// Seals the memtables that `changes` would overfill, and waits until no keyspace would stall
     /// the commit.
-    fn make_room(&self, database: &Database, changes: &Changes) -> Result<(), StorageError> {
+    fn make_room(
+        &self,
+        database: &Database,
+        changes: &[(Space, &Keys)],
+    ) -> Result<(), StorageError> {
         let is_full = |space: Space, bytes: u64| {
             let keyspace = database.space(space);
             let buffered = keyspace.tree.active_memtable().size();
             buffered > 0 && buffered + bytes > space.flush_bytes(keyspace.disk_space())
         };
-        let full = changes.spaces().filter(|(space, keys)| is_full(*space, size_of(keys)));
-        let full: Vec<Space> = full.map(|(space, _)| space).collect();
+        let full = changes.iter().filter(|(space, keys)| is_full(*space, size_of(keys)));
+        let full: Vec<Space> = full.map(|(space, _)| *space).collect();
         if !full.is_empty() {
             self.seal(database, &full)?;
         }
-        for (space, _) in changes.spaces() {
+        for &(space, _) in changes {
             let keyspace = database.space(space);
             // While the records are merged, fjall's compaction threads all wait for that.
             if space != Space::Records

@@ -3,7 +3,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::*;
-use crate::engine::{Batch, Options, View};
+use crate::engine::{Batch, Options, View, checksums};
 use crate::fjall_workarounds::journal;
 
 /// With four such records a batch is large enough for a small store.
@@ -33,7 +33,9 @@ fn assert_holds(view: &View, keys: Range<u8>) {
 }
 
 fn undo_records(engine: &Engine) -> usize {
-    engine.database().unwrap().space(Space::Meta).prefix("undo/").count()
+    let database = engine.database().unwrap();
+    let keys = database.space(Space::Meta).prefix("undo/").map(|pair| pair.key().unwrap());
+    keys.filter(|key| **key != *checksums::KEY).count()
 }
 
 fn is_in_a_journal(dir: &Path, key: u8) -> bool {
