@@ -97,8 +97,11 @@ type Removed = (PathBuf, File);
 
 /// Resynchronizes after lost inotify events: sends deleted files to `removed`, and opens new ones.
 fn rescan(folders: &HashMap<i32, PathBuf>, growing: &mut Files, removed: &Sender<Removed>) {
-    let is_gone = |held: &Growing| gradual_removal::is_removed(&held.file).unwrap_or(true);
-    for (_, held) in growing.extract_if(|_, held| is_gone(held)) {
+    // The name decides, because NFS only renames a deleted file for as long as it is open.
+    let is_gone = |name: &CString, held: &mut Growing| {
+        !held.folder.join(OsStr::from_bytes(name.to_bytes())).exists()
+    };
+    for (_, held) in growing.extract_if(is_gone) {
         // If the thread that frees deleted files has ended, closing the file frees its space.
         let _ = removed.send((held.folder, held.file));
     }
@@ -261,6 +264,21 @@ mod tests {
         }
         let held = existing_files(&HashMap::from([(0, dir.path().to_path_buf())]));
         assert!(held.len() == 2 && held.contains_key(c"1") && held.contains_key(c"1.jnl"));
+    }
+
+    #[test]
+    fn a_rescan_releases_a_table_that_nfs_has_renamed() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in ["1", "2"] {
+            std::fs::write(dir.path().join(name), vec![7; STEP as usize]).unwrap();
+        }
+        let folders = HashMap::from([(0, dir.path().to_path_buf())]);
+        let mut held = existing_files(&folders);
+        std::fs::rename(dir.path().join("1"), dir.path().join(".nfs0001")).unwrap();
+        let (removed, released) = mpsc::channel();
+        rescan(&folders, &mut held, &removed);
+        assert!(held.len() == 1 && held.contains_key(c"2"));
+        assert_eq!(released.try_iter().count(), 1);
     }
 
     #[test]
