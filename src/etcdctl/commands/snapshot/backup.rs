@@ -244,11 +244,9 @@ impl Backups {
         }
         self.checked_at = remaining;
         let disk = statvfs(self.dir.path()).map_err(|error| format!("statvfs: {error}"))?;
-        let [free, total] =
-            [disk.f_bavail, disk.f_blocks].map(|it| it.saturating_mul(disk.f_frsize));
-        let disk = Disk { free, total };
+        let disk = Disk::of_blocks(disk.f_bavail, disk.f_blocks, disk.f_frsize);
         if let Some(size) = self.size {
-            let has_room = free >= disk.reserve(size);
+            let has_room = disk.free >= disk.reserve(size);
             return has_room
                 .then_some(())
                 .ok_or_else(|| "the disk filled up during the backup".to_owned());

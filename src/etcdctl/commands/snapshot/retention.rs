@@ -13,6 +13,14 @@ pub(super) struct Disk {
 }
 
 impl Disk {
+    /// A file system without a limit, such as ramfs, reports a total of zero blocks.
+    pub(super) fn of_blocks(free: u64, total: u64, block_bytes: u64) -> Self {
+        match total.saturating_mul(block_bytes) {
+            0 => Self { free: u64::MAX, total: u64::MAX },
+            total => Self { free: free.saturating_mul(block_bytes), total },
+        }
+    }
+
     /// What stays free beside a backup of `size`. A defragmentation writes that much once more.
     pub(super) fn reserve(self, size: u64) -> u64 {
         RESERVED_BYTES.min(self.total / RESERVE_DIVISOR).saturating_add(size)
@@ -79,5 +87,14 @@ mod tests {
             outcomes[1 + usize::from(during < old.len())] += 1;
         }
         assert!(outcomes.iter().all(|count| *count > 1000), "{outcomes:?}");
+    }
+
+    #[test]
+    fn a_file_system_without_a_size_has_room_for_all_backups() {
+        let all = Ok(Kept { during: 2, after: 2 });
+        for percent in [1, 100] {
+            assert_eq!(plan(&[1 << 30; 2], 1 << 30, Disk::of_blocks(0, 0, 4096), percent), all);
+        }
+        assert!(plan(&[], 1, Disk::of_blocks(0, 1 << 20, 4096), 100).is_err());
     }
 }
