@@ -16,10 +16,10 @@ use etcd_base::telemetry::logging::{Severity, journal_stream};
 const BESIDE_MEMBER: [&str; 7] =
     [LOCK, FORMAT, "format.tmp", SET_ASIDE, RECOVERING, REVOCATIONS, STAGING];
 /// The words of which the names in a store consist, beside numbers. `docs/internals/format.md` has the names.
-const WORDS: &str = "CURRENT STORE applied broken changing-key client contact crl current cut damaged \
-                     defaults der exchanging format history index checkpoint checkpoint-unstarted jnl \
-                     keyspaces location lock member new peer set-aside snap spare state tables tmp \
-                     unfinished unsynced v v2-pending version wal";
+const WORDS: &str = "CURRENT STORE applied aside broken changing-key client contact crl current cut \
+                     damaged defaults der exchanging format history index checkpoint \
+                     checkpoint-unstarted jnl keyspaces location lock member new peer set-aside snap \
+                     spare state tables tmp unfinished unsynced v v2-pending version wal";
 
 /// The paths by which a command must write an existing store. See [`files::pinned`].
 pub fn pinned<'a>(root: &'a Path, wal_dir: Option<&'a Path>) -> (&'a Path, Option<&'a Path>) {

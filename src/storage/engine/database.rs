@@ -35,11 +35,20 @@ pub(crate) struct Database {
 impl Database {
     /// Opens the database in `dir`. Its journals must have been checked and repaired.
     pub(super) fn open(dir: &Path, options: &Options) -> Result<Self, StorageError> {
+        Self::open_with_threads(dir, options, options.worker_threads.max(1))
+    }
+
+    /// As [`Self::open`], with this number of threads for flushes and compactions.
+    pub(super) fn open_with_threads(
+        dir: &Path,
+        options: &Options,
+        threads: usize,
+    ) -> Result<Self, StorageError> {
         let errors_before = EngineErrors::now();
         let db = fjall::Database::builder(dir)
             .cache_size(options.cache_bytes - options.unused_cache_bytes(dir))
             .max_cached_files(Some(open_file_limit::for_tables()))
-            .worker_threads(options.worker_threads.max(1))
+            .worker_threads_unchecked(threads)
             // Disables fjall's own memtable rotation for old journals; `writing.rs` does it at safe
             // points.
             .max_journaling_size(u64::MAX)

@@ -97,7 +97,7 @@ impl Engine {
     pub fn open(dir: &Path, options: &Options) -> Result<Self, StorageError> {
         foreign::clear_way(dir)?;
         verify::manifests(dir)?;
-        let Tail { last, cut } = journal_repair::repair(dir)?;
+        let Tail { last, cut, .. } = obsolete_journals::repair_or_remove(dir, options)?;
         // Read first, because fjall begins to flush as soon as it is open.
         let listed = verify::listed_tables(&dir.join(database::RECORDS)).unwrap_or_default();
         let database = Database::open(dir, options)?;
@@ -112,6 +112,22 @@ impl Engine {
             check_last_batch(journal, last, database.newest_in_tables())?;
         }
         let tables = database.space(Space::Records).path().join("tables");
+        let writeback = Writeback::of(&[dir.to_path_buf(), tables]);
+        let engine = Self::around(database, dir, options, last_in_tables, writeback);
+        engine.verify_checksums(&*engine.database()?)?;
+        engine.retry_while_full(reopen::flush_recovered)?;
+        engine.undo_runs()?;
+        failpoint::hit(Point::StartState);
+        Ok(engine)
+    }
+
+    fn around(
+        database: Database,
+        dir: &Path,
+        options: &Options,
+        last_in_tables: Option<Bytes>,
+        writeback: Option<Writeback>,
+    ) -> Self {
         let inner = Inner {
             database: RwLock::new(Some(Arc::new(database))),
             reopened_at: Mutex::new(None),
@@ -124,14 +140,9 @@ impl Engine {
             expendable: AtomicBool::new(false),
             dir: dir.to_path_buf(),
             last_in_tables,
-            _writeback: Writeback::of(&[dir.to_path_buf(), tables]),
+            _writeback: writeback,
         };
-        let engine = Self { inner: Opaque::new(inner) };
-        engine.verify_checksums(&*engine.database()?)?;
-        engine.retry_while_full(reopen::flush_recovered)?;
-        engine.undo_runs()?;
-        failpoint::hit(Point::StartState);
-        Ok(engine)
+        Self { inner: Opaque::new(inner) }
     }
 
     /// The highest key of [`Space::Records`] that was in a table before the database was opened.
@@ -379,6 +390,7 @@ mod database;
 mod encrypted;
 mod gathering;
 mod journal_bypass;
+mod obsolete_journals;
 mod reopen;
 mod runs;
 mod tables;

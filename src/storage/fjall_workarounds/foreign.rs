@@ -10,6 +10,7 @@ use std::{fs, io};
 use etcd_base::files::parent;
 use tracing::warn;
 
+use super::journal::ASIDE;
 use super::journal_repair::{CUT, UNSYNCED};
 use crate::datadir::{create_private, has_prefix, is_deleted, list};
 use crate::error::StorageError;
@@ -38,7 +39,8 @@ impl Folder {
     fn owns(self, name: &str) -> bool {
         match self {
             Self::Database => {
-                name.strip_suffix(".jnl").is_some_and(is_number)
+                name.split_once('.')
+                    .is_some_and(|(stem, kind)| is_number(stem) && ["jnl", ASIDE].contains(&kind))
                     || ["version", "lock", UNSYNCED].contains(&name)
                     || name.strip_suffix(".tmp").unwrap_or(name) == CUT
             }

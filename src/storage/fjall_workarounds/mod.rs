@@ -18,7 +18,8 @@
 //! 1. Diff the sources of `fjall`, `lsm-tree` and `sfa` against the last column.
 //! 2. Check the order of journal sync and flush that `engine/writing.rs` describes, the recovery
 //!    from a full disk in `engine/reopen.rs`, the writes to a memtable in `engine/journal_bypass/mod.rs`,
-//!    the sequence numbers that `engine/checksums/mod.rs` compares,
+//!    the sequence numbers that `engine/checksums/mod.rs` compares, that a database without threads
+//!    flushes nothing (`engine/obsolete_journals.rs`),
 //!    and the names of tables and journals that `etcdctl/v2/live_copy.rs` and `engine/database.rs` use.
 //! 3. Check the log messages that `telemetry/engine_errors.rs` matches.
 //! 4. Run `cargo test -p etcd-storage`, `cargo test --test it durability::` (which opens the stores

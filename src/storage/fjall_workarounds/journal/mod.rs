@@ -4,7 +4,7 @@
 //! fjall drops a truncated batch, but refuses to open on a checksum mismatch, and mistakes damage
 //! in the middle of a journal for its end. This module decides instead. A torn end of the newest
 //! journal is cut off, because the WAL replays it. Older journals were synced completely, so any
-//! error in them is damage.
+//! error in them is damage, unless they are obsolete (`engine/obsolete_journals.rs`).
 //!
 //! A batch's checksum does not cover its sequence number, which orders values and determines
 //! whether the batch is already in a table. Sequence numbers must increase, within and across
@@ -32,6 +32,8 @@ use crate::error::StorageError;
 
 /// The file that fjall writes last when it creates a database.
 const MARKER: &str = "version";
+/// The extension of a journal while the database is tried without it.
+pub(crate) const ASIDE: &str = "aside";
 const TRAILER: &[u8] = b"FJL\x03";
 const START: u8 = 1;
 const ITEM: u8 = 2;
@@ -99,6 +101,8 @@ pub(crate) struct Tail {
     /// Its path and the sequence number of its last intact batch, if it has one.
     pub(crate) last: Option<(PathBuf, u64)>,
     pub(crate) cut: Option<Cut>,
+    /// Whether batches may be missing after an older journal.
+    pub(crate) has_gap: bool,
 }
 
 /// Validates the journals in `dir`.
@@ -120,6 +124,7 @@ pub(crate) fn failed_batch(dir: &Path) -> Result<Option<Cut>, StorageError> {
 }
 
 fn tail_among(dir: &Path, mut journals: Vec<(u64, PathBuf)>) -> Result<Tail, StorageError> {
+    let mut has_gap = journals.iter().zip(journals.iter().skip(1)).any(|(a, b)| a.0 + 1 != b.0);
     let Some((_, newest)) = journals.pop() else { return missing(dir) };
     let mut last = None;
     for (_, path) in journals {
@@ -128,6 +133,7 @@ fn tail_among(dir: &Path, mut journals: Vec<(u64, PathBuf)>) -> Result<Tail, Sto
             let why = format!("a batch at byte {} is incomplete: {why}", end.offset);
             return Err(StorageError::Damaged { path, why });
         }
+        has_gap |= end.offset <= ROTATION_BYTES;
         last = end.last;
     }
     let end = read(&newest, last)?;
@@ -136,7 +142,7 @@ fn tail_among(dir: &Path, mut journals: Vec<(u64, PathBuf)>) -> Result<Tail, Sto
         Cut { path: newest.clone(), offset: end.offset, seqno: end.seqno }
     };
     let cut = end.problem.map(cut);
-    Ok(Tail { last: end.last.filter(|_| end.offset > 0).map(|last| (newest, last)), cut })
+    Ok(Tail { last: end.last.filter(|_| end.offset > 0).map(|last| (newest, last)), cut, has_gap })
 }
 
 /// Cuts off the torn end of the newest journal, if any.
@@ -183,6 +189,27 @@ pub(crate) fn after_break(dir: &Path) -> Result<Vec<PathBuf>, StorageError> {
         }
     }
     Ok(Vec::new())
+}
+
+/// Journals after which batches may be missing.
+pub(crate) struct BeforeGap {
+    pub(crate) paths: Vec<PathBuf>,
+    /// Sequence number of the last intact batch in the newest of them.
+    pub(crate) last: Option<u64>,
+}
+
+/// The older journals in `dir`, up to the last one that is incomplete or lacks its successor.
+pub(crate) fn before_gap(dir: &Path) -> Result<Option<BeforeGap>, StorageError> {
+    let journals = list(dir)?;
+    for ((number, path), (next, _)) in journals.iter().zip(journals.iter().skip(1)).rev() {
+        let End { offset, problem, last, .. } = read(path, None)?;
+        if problem.is_some() || offset <= ROTATION_BYTES || number + 1 != *next {
+            let older = journals.iter().filter(|(other, _)| other <= number);
+            let paths = older.map(|(_, path)| path.clone()).collect();
+            return Ok(Some(BeforeGap { paths, last }));
+        }
+    }
+    Ok(None)
 }
 
 /// The journals in a directory, the newest last.
