@@ -51,15 +51,12 @@ pub struct JwtKeys {
     options: Jwt,
     loose: bool,
     live: ArcSwap<Keys>,
-    state: Mutex<FileState>,
+    /// Locked while the files are read, which a hung file system can make last for ever.
+    stamp: Mutex<Stamp>,
+    /// The last error from reloading the JWT keys, kept so that it is logged only once.
+    error: Mutex<Option<String>>,
     reloads: IntCounterVec,
     exposed: IntGaugeVec,
-}
-
-struct FileState {
-    stamp: Stamp,
-    /// The last error from reloading the JWT keys, kept so that it is logged only once.
-    error: Option<String>,
 }
 
 impl std::fmt::Debug for JwtKeys {
@@ -84,10 +81,11 @@ impl JwtKeys {
         for result in ["success", "failure"] {
             reloads.with_label_values(&[result]).inc_by(0);
         }
-        let state = Mutex::new(FileState { stamp, error: None });
+        let stamp = Mutex::new(stamp);
+        let error = Mutex::new(None);
         let live = ArcSwap::from_pointee(keys);
         let exposed = registry.exposed_keys();
-        let opened = Self { options, loose, live, state, reloads, exposed };
+        let opened = Self { options, loose, live, stamp, error, reloads, exposed };
         opened.report_key_mode();
         Ok(Arc::new(opened))
     }
@@ -134,22 +132,21 @@ impl JwtKeys {
 
     /// Reloads the key files whether or not they changed; on an error the current keys stay.
     pub fn reload(&self) -> Result<(), KeyError> {
-        let mut state = self.state.lock();
-        self.replace(&mut state)
+        self.replace(&mut self.stamp.lock())
     }
 
     /// Reloads the key files if they changed or were invalid last time; errors are logged and
     /// counted.
     pub fn refresh(&self) {
-        let mut state = self.state.lock();
-        if state.error.is_some() || Stamp::take(Self::files(&self.options)) != state.stamp {
-            let _ = self.replace(&mut state);
+        let mut stamp = self.stamp.lock();
+        if self.fault().is_some() || Stamp::take(Self::files(&self.options)) != *stamp {
+            let _ = self.replace(&mut stamp);
         }
     }
 
     /// Why the last reload of the JWT keys failed; `None` if it succeeded.
     pub fn fault(&self) -> Option<String> {
-        self.state.lock().error.clone()
+        self.error.lock().clone()
     }
 
     fn report_key_mode(&self) {
@@ -163,12 +160,12 @@ impl JwtKeys {
         [&options.public_key, &options.private_key].into_iter().flatten()
     }
 
-    fn replace(&self, state: &mut FileState) -> Result<(), KeyError> {
-        state.stamp = Stamp::take(Self::files(&self.options));
+    fn replace(&self, stamp: &mut Stamp) -> Result<(), KeyError> {
+        *stamp = Stamp::take(Self::files(&self.options));
         match Keys::load(&self.options, self.loose) {
             Ok(keys) => {
                 self.live.store(Arc::new(keys));
-                state.error = None;
+                *self.error.lock() = None;
                 self.report_key_mode();
                 self.reloads.with_label_values(&["success"]).inc();
                 tracing::info!(method = self.options.method, "JWT keys reloaded");
@@ -177,12 +174,12 @@ impl JwtKeys {
             Err(error) => {
                 self.reloads.with_label_values(&["failure"]).inc();
                 let text = error.to_string();
-                if state.error.as_ref() != Some(&text) {
+                let before = self.error.lock().replace(text.clone());
+                if before.as_ref() != Some(&text) {
                     tracing::error!(
                         error = %text,
                         "cannot reload the JWT keys; the current keys stay in use"
                     );
-                    state.error = Some(text);
                 }
                 Err(error)
             }

@@ -148,6 +148,17 @@ fn keys_that_do_not_fit_are_refused_with_file_expectation_and_finding() {
 }
 
 #[test]
+fn the_fault_is_told_while_a_reload_waits_for_the_files() {
+    let dir = TempDir::new().unwrap();
+    let keys = open(&options(dir.path()).remove(0)).unwrap();
+    let asking = Arc::clone(&keys);
+    let (told, fault) = std::sync::mpsc::channel();
+    let _reloading = keys.stamp.lock();
+    std::thread::spawn(move || told.send(asking.fault()));
+    assert_eq!(fault.recv_timeout(Duration::from_secs(30)), Ok(None));
+}
+
+#[test]
 fn bad_files_never_replace_good_keys_and_good_ones_do() {
     let dir = TempDir::new().unwrap();
     let options = options(dir.path()).remove(0);
