@@ -88,6 +88,26 @@ impl CommandError {
         Self::Failed(format!("{outcome}: {}", config_errors(&exit.stderr)))
     }
 
+    /// What the error says, without the usage text or the log format of the configuration loader.
+    pub(crate) fn message(&self) -> String {
+        match self {
+            Self::Ended(exit) => config_errors(&exit.stderr),
+            Self::Usage(message)
+            | Self::Failed(message)
+            | Self::NeedsToken(message)
+            | Self::Repairable(message, _) => message.clone(),
+        }
+    }
+
+    /// Puts `preface` before the message. A command that repairs the error is still added later.
+    pub(crate) fn after(self, preface: &str) -> Self {
+        let message = format!("{preface} {}", self.message());
+        match self {
+            Self::Repairable(_, task) => Self::Repairable(message, task),
+            _ => Self::Failed(message),
+        }
+    }
+
     pub(crate) fn with_advice(self, pki_dir: &Path) -> Self {
         match self {
             Self::Repairable(message, task) => {

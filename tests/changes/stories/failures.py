@@ -62,6 +62,25 @@ def helpers_fail(room: Room) -> None:
 
 
 @story
+def failed_preparation(room: Room) -> None:
+    """the step before the start keeps its error, beside a pending reload and behind a script"""
+    host = room.member()
+    host.stop()
+    host.put("/usr/local/bin/start-etcd", "#!/bin/sh", "exec /usr/bin/etcd")
+    host.run("chmod 755 /usr/local/bin/start-etcd")
+    host.edit("HEARTBEAT_INTERVAL=often")
+    host.drop_in("Restart=no")
+    host.put(f"/etc/systemd/system/{MEMBER}.d/override.conf", "Nice=1")
+    since = host.now()
+    host.fails("systemctl start etcd")
+    host.has_logged(MEMBER, since, "daemon-reload", "Preparing the start has failed", "often")
+    host.exec_start(program="/usr/local/bin/start-etcd")
+    since = host.now()
+    host.fails("systemctl start etcd")
+    host.has_logged(MEMBER, since, "the unit runs a script", "often")
+
+
+@story
 def data_in_private_tmp(room: Room) -> None:
     """a store in /var/tmp is refused, and served with BindPaths="""
     host = room.member()

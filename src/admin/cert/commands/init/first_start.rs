@@ -26,15 +26,18 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         Ok(())
     });
     let Err(error) = prepared else { return Ok(report) };
-    if let Some(denial) = own_unit().and_then(|unit| read_denial(&unit)) {
-        return Err(CommandError::Failed(denial));
-    }
+    let error = match own_unit().and_then(|unit| read_denial(&unit)) {
+        Some(denial) => error.after(&format!("{denial} Preparing the start has failed with:")),
+        None => error,
+    };
     if has_flags {
         return Err(error);
     }
-    report.warn(
-        "no certificates were created, because the unit starts a script whose flags are unknown",
-    );
+    report.warn(format!(
+        "no certificates were created. The start continues, because the unit runs a script whose \
+         flags are unknown and may avoid this error: {}",
+        error.message()
+    ));
     Ok(report)
 }
 
