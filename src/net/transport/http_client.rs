@@ -68,7 +68,7 @@ where
     } else {
         let handshake = http1::handshake(io).await;
         let (mut sender, connection) = handshake.map_err(|error| describe(&error))?;
-        let connection = connection.with_upgrades().map(drop).boxed();
+        let connection = connection.map(drop).boxed();
         (async move { sender.send_request(request).await }.boxed(), connection)
     };
     let mut response = response;
@@ -110,16 +110,6 @@ where
     B::Error: Into<BoxError>,
 {
     read_body(send(connection, request).await?, MAX_BODY_BYTES).await
-}
-
-/// Takes over the connection after a successful `CONNECT` (RFC 9110, section 9.3.6).
-pub async fn upgrade(mut response: Response<ResponseBody>) -> Result<Connection, String> {
-    let mut upgraded = hyper::upgrade::on(&mut response);
-    let upgraded = poll_fn(|context| {
-        let _ = response.body_mut().connection.poll_unpin(context);
-        upgraded.poll_unpin(context)
-    });
-    Ok(Box::new(TokioIo::new(upgraded.await.map_err(|error| describe(&error))?)))
 }
 
 /// Limits a whole exchange, from dialling to the last byte. Only long polls pass `None`.

@@ -47,7 +47,7 @@ pub use socket::dialer::{
 };
 pub use socket::forward::forward_ends;
 pub use socket::forward::forward_writes;
-pub use socket::https_proxy::use_https_proxy;
+pub use socket::https_proxy::{request_tunnel, use_https_proxy};
 pub use socket::inherited::Inherited;
 pub use socket::listener::{BindOptions, Bound, bind, bind_all, bind_or_take, keep_alive};
 pub use socket::lookup::SLOW_LOOKUP;

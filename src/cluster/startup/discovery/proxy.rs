@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use http::header::{HOST, PROXY_AUTHORIZATION};
-use http::{HeaderValue, Method, Request, Uri};
+use http::header::PROXY_AUTHORIZATION;
+use http::{HeaderValue, Request, Uri};
 
 use rustls::ClientConfig;
 
 use super::http::{server, system_tls_config};
 use etcd_base::types::url::Url;
-use etcd_net::transport::{Connection, dial, dial_over, http_client};
+use etcd_net::transport::{Connection, dial, dial_over, request_tunnel};
 
 pub(super) struct Proxy {
     url: Url,
@@ -66,21 +66,9 @@ impl Proxy {
         to: &Url,
         tls: Option<&Arc<ClientConfig>>,
     ) -> Result<Connection, String> {
-        let failure = |error: String| format!("--discovery-proxy {}: {error}", self.url);
-        let mut request = Request::builder()
-            .method(Method::CONNECT)
-            .uri(&to.authority)
-            .header(HOST, &to.authority)
-            .body(String::new())
-            .map_err(|error| error.to_string())?;
-        if let Some(login) = &self.login {
-            request.headers_mut().insert(PROXY_AUTHORIZATION, login.clone());
-        }
-        let response = http_client::send(self.dial().await?, request).await.map_err(failure)?;
-        if !response.status().is_success() {
-            return Err(failure(format!("{} for {}", response.status(), to.authority)));
-        }
-        let tunnel = http_client::upgrade(response).await.map_err(failure)?;
+        let mut tunnel = self.dial().await?;
+        let opened = request_tunnel(&mut tunnel, &to.authority, self.login.as_ref()).await;
+        opened.map_err(|error| format!("--discovery-proxy {}: {error}", self.url))?;
         dial_over(tunnel, to, tls).await.map_err(|error| error.to_string())
     }
 }

@@ -6,8 +6,9 @@ use std::net::UdpSocket;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use http::HeaderValue;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -66,21 +67,8 @@ pub(super) async fn tunnel(proxy: &Intercept, address: &str) -> io::Result<TcpSt
         }
         let addresses = lookup::addresses(host).await?;
         let mut stream = tcp::race(&addresses, uri.port_u16().unwrap_or(80), None).await?;
-        let login = proxy.basic_auth().and_then(|value| value.to_str().ok());
-        let login = login.map(|it| format!("Proxy-Authorization: {it}\r\n")).unwrap_or_default();
-        let request = format!("CONNECT {address} HTTP/1.1\r\nHost: {address}\r\n{login}\r\n");
-        stream.write_all(request.as_bytes()).await?;
-        // Byte by byte, because the server's first bytes may follow at once.
-        let mut head = Vec::new();
-        while !head.ends_with(b"\r\n\r\n") && head.len() < MAX_HEAD_BYTES {
-            head.push(stream.read_u8().await?);
-        }
-        let head = String::from_utf8_lossy(&head);
-        let status = head.lines().next().unwrap_or_default();
-        match status.split(' ').nth(1) {
-            Some("200") => Ok(stream),
-            _ => Err(io::Error::other(format!("the proxy responds with {status:?}"))),
-        }
+        request_tunnel(&mut stream, address, proxy.basic_auth()).await?;
+        Ok(stream)
     };
     exchange.await.map_err(|error| {
         io::Error::other(format!(
@@ -88,6 +76,30 @@ pub(super) async fn tunnel(proxy: &Intercept, address: &str) -> io::Result<TcpSt
             io_error(&error)
         ))
     })
+}
+
+/// Has the proxy at the other end of `stream` connect it to `address` (RFC 9110, section 9.3.6).
+pub async fn request_tunnel(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    address: &str,
+    login: Option<&HeaderValue>,
+) -> io::Result<()> {
+    let login = login.and_then(|value| value.to_str().ok());
+    let login = login.map(|it| format!("Proxy-Authorization: {it}\r\n")).unwrap_or_default();
+    let request = format!("CONNECT {address} HTTP/1.1\r\nHost: {address}\r\n{login}\r\n");
+    stream.write_all(request.as_bytes()).await?;
+    stream.flush().await?;
+    // Byte by byte, because the server's first bytes may follow at once.
+    let mut head = Vec::new();
+    while !head.ends_with(b"\r\n\r\n") && head.len() < MAX_HEAD_BYTES {
+        head.push(stream.read_u8().await?);
+    }
+    let head = String::from_utf8_lossy(&head);
+    let status = head.lines().next().unwrap_or_default();
+    match status.split(' ').nth(1) {
+        Some(code) if code.starts_with('2') => Ok(()),
+        _ => Err(io::Error::other(format!("the proxy responds with {status:?} for {address}"))),
+    }
 }
 
 #[cfg(test)]
