@@ -267,7 +267,12 @@ impl<'a> Inquiry<'a> {
                 Survey { views: vec![(url.clone(), cluster.clone())], failures: Vec::new() };
             match decide(&Facts { lists: Some(lists), ..self.facts.clone() }) {
                 Step::Join { .. } => true,
-                Step::Bootstrap { .. } | Step::SurveyStandings => cluster.exists(),
+                // The list of another cluster, such as one that a recovery has replaced, does not
+                // show that no other member expects this one.
+                Step::Bootstrap { identity, .. } => {
+                    cluster.exists() && cluster.id == identity.cluster
+                }
+                Step::SurveyStandings => cluster.exists(),
                 _ => false,
             }
         };
@@ -361,6 +366,9 @@ pub(super) fn parse<'a>(urls: impl Iterator<Item = &'a String>) -> Vec<Url> {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
     use super::*;
     use etcd_lifecycle::{JoinError, Refusal};
 
@@ -393,6 +401,43 @@ mod tests {
         assert_eq!(identity.member.to_string(), "91bc3c398fb3c146");
         let ids: Vec<String> = founders.iter().map(|founder| founder.id.to_string()).collect();
         assert_eq!(ids, ["8211f1d0f64f3269", "91bc3c398fb3c146", "fd422379fda50e48"]);
+    }
+
+    /// Responds to one request for `/members`.
+    async fn list_members(listener: &TcpListener, cluster: u64, members: &str) {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
+        let response = format!(
+            "HTTP/1.1 200 OK\r\nx-etcd-cluster-id: {cluster:x}\r\ncontent-length: {}\r\n\r\n{members}",
+            members.len()
+        );
+        stream.write_all(response.as_bytes()).await.unwrap();
+        // The caller closes the connection once it has the list.
+        let _closed = stream.read(&mut [0]).await;
+    }
+
+    #[tokio::test]
+    async fn a_quick_member_of_another_cluster_does_not_hide_the_one_that_expects_this_founder() {
+        let stale = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let recovered = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut config = Config::default();
+        let own = config.member.initial_advertise_peer_urls[0].clone();
+        for (name, listener) in [("stale", &stale), ("recovered", &recovered)] {
+            let url = Url::parse(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
+            config.cluster.initial_members.push((name.to_owned(), vec![url]));
+        }
+        let served = r#"{"id":1,"peerURLs":["http://a:1"],"clientURLs":["http://a:2"]}"#;
+        let peers = async {
+            list_members(&stale, 9, &format!("[{served}]")).await;
+            let learner = format!(r#"{{"id":7,"peerURLs":["{own}"],"isLearner":true}}"#);
+            list_members(&recovered, 9, &format!("[{served},{learner}]")).await;
+            std::future::pending().await
+        };
+        let (step, _) = tokio::select! {
+            found = first_step(&config) => found,
+            never = peers => never,
+        };
+        assert!(matches!(step, Step::Join { member: MemberId(7), .. }), "{step:?}");
     }
 
     #[tokio::test]
