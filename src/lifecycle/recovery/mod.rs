@@ -116,14 +116,29 @@ impl Standing {
 }
 
 impl Survey<Standing> {
-    /// The members whose history that of another one has replaced.
+    /// The members whose history that of another one has replaced. One without a quorum is left
+    /// out if it has moved, since no other member can call it to form one.
     pub fn replaced(&self) -> impl Iterator<Item = &Standing> {
         let all = self.views.iter().map(|(_, standing)| standing);
-        all.clone().filter(move |one| all.clone().any(|other| other.replaces(one.lineage.history)))
+        let is_cut_off = |it: &Standing| {
+            let entry = it.get(MemberId(it.member));
+            !it.has_quorum && entry.is_some_and(|entry| !self.reaches_as_listed(entry))
+        };
+        all.clone().filter(move |one| {
+            all.clone().any(|other| other.replaces(one.lineage.history)) && !is_cut_off(one)
+        })
+    }
+
+    fn reaches_as_listed(&self, member: &ListedMember) -> bool {
+        self.views.iter().any(|(url, standing)| standing.member == member.id && member.is_at(url))
     }
 }
 
 impl ListedMember {
+    fn is_at(&self, url: &Url) -> bool {
+        self.peer_urls.iter().any(|listed| Url::parse(listed).is_ok_and(|listed| listed == *url))
+    }
+
     pub fn label(&self) -> String {
         if self.name.is_empty() { MemberId(self.id).to_string() } else { self.name.clone() }
     }
@@ -152,6 +167,13 @@ impl RecoveryFacts {
     fn own_members(&self) -> &[ListedMember] {
         let stored = self.stored.as_ref().map(|(_, members)| members);
         stored.or(self.running().map(|standing| &standing.members)).map_or(&[], Vec::as_slice)
+    }
+
+    /// Whether this machine's store lists its member only at other peer URLs than the present ones.
+    pub fn has_moved(&self) -> bool {
+        let id = self.start.contents.data().map(|store| store.identity.member.0);
+        let entry = self.own_members().iter().find(|member| Some(member.id) == id);
+        entry.is_some_and(|entry| !self.start.flags.peer_urls.iter().any(|url| entry.is_at(url)))
     }
 
     fn own_history(&self) -> Option<History> {
@@ -228,8 +250,19 @@ fn against_cluster(facts: &RecoveryFacts, is_done: bool) -> Option<Objection> {
         facts.others().any(|it| it.member == id && it.lineage.history == history)
             || intact.is_some_and(|it| it.identity.member.0 == id && it.lineage.history == history)
     };
+    let is_where_listed = |voter: &ListedMember| {
+        if intact.is_some_and(|it| it.identity.member.0 == voter.id) {
+            facts.start.moved_from(voter).is_none()
+        } else {
+            facts.survey.reaches_as_listed(voter)
+        }
+    };
+    // One voter at its listed URL is enough, because the others work through their connections to it.
     let has_majority = |view: &Standing| {
-        view.has_majority_without(MemberId(0), |id| is_left(id, view.lineage.history))
+        let history = view.lineage.history;
+        let mut left = view.members.iter().filter(|it| !it.is_learner && is_left(it.id, history));
+        view.has_majority_without(MemberId(0), |id| is_left(id, history))
+            && left.any(is_where_listed)
     };
     facts.others().any(has_majority).then_some(Objection::Majority)
 }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::history::Lineage;
 use crate::{
-    Cause, Contents, Entry, Flags, Note, OpenStore, Remembered, Repair, Step, Store, decide,
+    Cause, Contents, Entry, Flags, Moved, Note, OpenStore, Remembered, Repair, Step, Store, decide,
     diagnose,
 };
 use etcd_base::types::ids::ClusterId;
@@ -163,6 +163,54 @@ fn force_is_needed_exactly_if_a_majority_or_newer_data_is_within_reach() {
         assert_eq!(plan.highest, position(newest), "{day:?}");
         assert!(!plan.is_done, "{day:?}");
     }
+}
+
+/// Three running voters, of which those in `moved` have other peer URLs than the listed ones.
+fn after_a_move(moved: &[u64]) -> RecoveryFacts {
+    let day = Day { states: [Running(1), Running(1), Running(1), Wiped], own: 1, backup: None };
+    let mut facts = day.facts(1);
+    for (at, standing) in &mut facts.survey.views {
+        if moved.contains(&standing.member) {
+            *at = url(100 + standing.member);
+        }
+    }
+    if moved.contains(&1) {
+        facts.start.flags.peer_urls = vec![url(101)];
+        let present = vec![url(101).to_string()];
+        facts.start.moved.push(Moved {
+            listed: listed(1).peer_urls,
+            present,
+            command: String::new(),
+        });
+    }
+    facts
+}
+
+#[test]
+fn a_majority_is_no_objection_once_all_its_voters_have_moved() {
+    let objections = |facts: &RecoveryFacts| plan_recovery(facts).unwrap().objections;
+    for moved in [&[][..], &[1], &[2], &[1, 2], &[2, 3]] {
+        let facts = after_a_move(moved);
+        assert_eq!(objections(&facts), [Objection::Majority], "{moved:?}");
+        assert_eq!(facts.has_moved(), moved.contains(&1));
+    }
+    let mut facts = after_a_move(&[1, 2, 3]);
+    assert_eq!(objections(&facts), []);
+    facts.survey.views[1].1.has_quorum = true;
+    assert_eq!(objections(&facts), [Objection::Serves("m2".to_owned())]);
+}
+
+#[test]
+fn a_replaced_member_that_has_moved_is_awaited_only_if_it_has_a_quorum() {
+    let mut facts = after_a_move(&[1, 2]);
+    let plan = plan_recovery(&facts).unwrap();
+    facts.survey.views[0] =
+        view(&plan.record(plan.identity.unwrap(), NEW, 1000), vec![listed(1)], 9);
+    let awaited =
+        |survey: &Survey<Standing>| survey.replaced().map(Standing::name).collect::<Vec<_>>();
+    assert_eq!(awaited(&facts.survey), ["m3"]);
+    facts.survey.views[1].1.has_quorum = true;
+    assert_eq!(awaited(&facts.survey), ["m2", "m3"]);
 }
 
 #[test]
