@@ -3,13 +3,16 @@
 use super::Member;
 use crate::cert::commands::init::named_host;
 use crate::cert::commands::renew;
-use crate::cert::context;
+use crate::cert::context::{self, Context};
 use crate::error::CommandError;
 use crate::flags::SAN;
+use crate::machine::Machine;
 use crate::machine::settings::NAME;
+use crate::report::Report;
 use etcd_base::types::url::Url;
 use etcd_cluster::renewal::request_admin;
 use etcd_command::guard::DRY_RUN;
+use etcd_config::Config;
 use etcd_installation::{CertTask, Certificates};
 use etcd_pki::certs::{
     Action, Cas, CertError, MachineId, Pki, Present, Purpose, Reason, Side, Step, TrustState,
@@ -20,13 +23,7 @@ use etcd_pki::issuer::{IssuerAddress, Token};
 impl Member<'_> {
     /// The hosts that the server's and the peer certificate must name.
     pub(super) fn hosts(&self) -> Result<[(Purpose, Vec<String>); 2], CommandError> {
-        let member = self.wanted()?.member;
-        let more = context::sans(self.args, &SAN)?;
-        let hosts = |urls: &[Url]| urls.iter().filter_map(named_host).chain(more.clone()).collect();
-        Ok([
-            (Purpose::Server, hosts(&member.advertise_client_urls)),
-            (Purpose::Peer, hosts(&member.initial_advertise_peer_urls)),
-        ])
+        Ok(hosts_of(&self.wanted()?, &context::sans(self.args, &SAN)?))
     }
 
     /// The hosts of the URLs, and all other names under which this machine is known.
@@ -82,9 +79,48 @@ impl Member<'_> {
         Ok(())
     }
 
-    /// Renews certificates that have expired or lack the member's address. That takes the CA keys.
-    /// A dry run only returns the changes.
+    /// Returns the changes, which a dry run does not make.
     pub(super) fn renew_locally(&mut self) -> Result<Vec<String>, CommandError> {
+        let renewal = LocalRenewal {
+            machine: &self.machine,
+            present: &self.present,
+            hosts: self.hosts()?,
+            context: self.context,
+            is_dry_run: self.args.on(&DRY_RUN),
+        };
+        let renewed = renewal.run(&mut self.report)?;
+        self.steps.extend(renewed.steps);
+        Ok(renewed.changes)
+    }
+}
+
+/// The hosts of the URLs that `config` advertises, and `more`.
+pub(crate) fn hosts_of(config: &Config, more: &[String]) -> [(Purpose, Vec<String>); 2] {
+    let hosts = |urls: &[Url]| urls.iter().filter_map(named_host).chain(more.to_vec()).collect();
+    [
+        (Purpose::Server, hosts(&config.member.advertise_client_urls)),
+        (Purpose::Peer, hosts(&config.member.initial_advertise_peer_urls)),
+    ]
+}
+
+/// Renews certificates that have expired or lack one of the `hosts`. That takes the CA keys.
+pub(crate) struct LocalRenewal<'a> {
+    pub(crate) machine: &'a Machine,
+    pub(crate) present: &'a Config,
+    pub(crate) hosts: [(Purpose, Vec<String>); 2],
+    pub(crate) context: &'a Context,
+    pub(crate) is_dry_run: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct Renewed {
+    pub(crate) changes: Vec<String>,
+    /// Empty in a dry run.
+    pub(crate) steps: Vec<Step>,
+}
+
+impl LocalRenewal<'_> {
+    pub(crate) fn run(self, report: &mut Report) -> Result<Renewed, CommandError> {
         let layout = self.machine.layout.clone();
         let name = if layout.root().exists() { self.present.member.name.as_str() } else { "NAME" };
         let standby = self.present.cluster.standby;
@@ -98,7 +134,7 @@ impl Member<'_> {
         let own = layout.pair(Purpose::Peer, "").certificate;
         let is_foreign = self.machine.installation.certificates() == Certificates::Foreign;
         if self.present.peer_tls.cert_file.as_ref() != Some(&own) || (is_foreign && own.exists()) {
-            return Ok(Vec::new());
+            return Ok(Renewed::default());
         }
         if !self.machine.is_set_up() || !layout.root().exists() {
             return Err(needs_token(format!(
@@ -108,8 +144,8 @@ impl Member<'_> {
                 layout.dir().display()
             )));
         }
-        let mut changes = Vec::new();
-        for (purpose, hosts) in self.hosts()? {
+        let mut done = Renewed::default();
+        for (purpose, hosts) in self.hosts {
             let files = layout.pair(purpose, "");
             let wanted = Wanted::hosts(hosts.clone());
             let trust = layout.trust_state();
@@ -128,8 +164,8 @@ impl Member<'_> {
             if !layout.has_ca() {
                 return Err(needs_token(format!("{problem}, and this machine has no CA keys")));
             }
-            changes.push(format!("renew {}, which {reason}", files.certificate.display()));
-            if self.args.on(&DRY_RUN) {
+            done.changes.push(format!("renew {}, which {reason}", files.certificate.display()));
+            if self.is_dry_run {
                 continue;
             }
             let renewed = Pki::open(layout.clone(), self.context.now).and_then(|pki| {
@@ -139,11 +175,11 @@ impl Member<'_> {
                     return Err(CertError::Content { what, detail: "it was revoked".to_owned() });
                 }
                 let renewed = pki.renew(&files, &hosts, None)?;
-                Ok([renewed, renew::renew_expired(&pki, &mut self.report)].concat())
+                Ok([renewed, renew::renew_expired(&pki, report)].concat())
             });
-            self.steps
+            done.steps
                 .extend(renewed.map_err(|error| needs_token(format!("{problem} ({error})")))?);
         }
-        Ok(changes)
+        Ok(done)
     }
 }

@@ -1,6 +1,6 @@
 //! Makes this machine a member, or a member again: the steps of `etcd join` and `etcd rejoin`.
 
-mod certificates;
+pub(super) mod certificates;
 mod first;
 mod harms;
 mod policy;
@@ -443,7 +443,11 @@ fn report_wait(reason: &str) {
 }
 
 /// This machine's address towards the issuer of the token, or else towards the other members.
-fn source_address(token: Option<&Token>, config: &Config, machine: &Machine) -> Option<String> {
+pub(super) fn source_address(
+    token: Option<&Token>,
+    config: &Config,
+    machine: &Machine,
+) -> Option<String> {
     let mut known = match token {
         Some(Token { prepared: Some(prepared), .. }) => return Some(prepared.address.clone()),
         Some(token) => return IssuerAddress::of(token).own_address().map(|own| own.to_string()),

@@ -4,11 +4,10 @@ use super::{ENCRYPTION_KEY, KEY_FILE};
 use crate::args::Args;
 use crate::error::CommandError;
 use crate::machine::Machine;
-use crate::machine::settings::is_foreign;
 use etcd_config::{Config, KeySource};
-use etcd_installation::{Advice, CertTask, Certificates};
+use etcd_installation::{CertTask, Certificates};
 
-/// The settings of the member. Fails if it could not start with them.
+/// The settings of the member. Fails if they or their certificates are missing.
 pub(super) fn usable_config(machine: &Machine) -> Result<Config, CommandError> {
     if !machine.is_set_up() {
         return Err(CommandError::Failed(format!(
@@ -18,19 +17,6 @@ pub(super) fn usable_config(machine: &Machine) -> Result<Config, CommandError> {
         )));
     }
     let config = machine.config()?;
-    if let Some(url) = config.member.listen_peer_urls.iter().find(|url| is_foreign(url)) {
-        let rejoin = Advice::Rejoin.command(&machine.as_written()).filter(|_| !machine.is_foreign);
-        let remedy = match rejoin {
-            Some(rejoin) => format!(
-                "run `{rejoin} --address ADDRESS`, which updates the settings even without a \
-                 quorum"
-            ),
-            None => "put the machine's current address into the member's settings".to_owned(),
-        };
-        return Err(CommandError::Failed(format!(
-            "this machine no longer has the address of {url}; first {remedy}"
-        )));
-    }
     // The service's first start would make new CAs, which no client trusts.
     if let Some(file) = config.peer_tls.cert_file.as_ref().filter(|file| !file.exists()) {
         if machine.installation.certificates() == Certificates::Foreign

@@ -4,6 +4,7 @@ mod carried;
 mod consent;
 mod disk_space;
 mod member_settings;
+mod new_address;
 mod new_machine;
 mod preview;
 mod sources;
@@ -65,6 +66,8 @@ then `etcd rejoin` on each of the others. The data comes from this machine's sto
 snapshot file, or a copy of a data directory), or from --archive.
 Without etcd.service, stop the member, and pass its --config-file or all of its flags.
 
+If the machine has a new address, the member's settings and certificates get that address, or --address.
+
 If all machines are lost, run the command on a new machine with --root-key, --name and --address.
 The command then also restores the CAs, revocations, shared server names and cluster settings from
 the backup, and creates this machine's certificates and settings. Clients keep their certificates.
@@ -101,13 +104,16 @@ fn machine(source: &Source, args: &Args, context: &Context) -> Result<Machine, C
         }
         return Machine::find(layout, file, context);
     }
-    if let Some(flag) = [*ADDRESS, *TRUST, *ISSUER].iter().find(|flag| args.is_given(flag)) {
+    let machine = Machine::to_repair(layout, file, &args.server_flags(), context)?;
+    let has_moved = machine.config().is_ok_and(|config| new_address::lost_url(&config).is_some());
+    let mut of_new_machine = [*ADDRESS].into_iter().filter(|_| !has_moved).chain([*TRUST, *ISSUER]);
+    if let Some(flag) = of_new_machine.find(|flag| args.is_given(flag)) {
         return Err(CommandError::Usage(format!(
             "--{} sets up a new machine, which needs --root-key with the saved root.key",
             flag.name
         )));
     }
-    Machine::to_repair(layout, file, &args.server_flags(), context)
+    Ok(machine)
 }
 
 fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
@@ -133,6 +139,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     losses.changes = preview::changes(&recovery, &facts, &plan);
     report.set("plan", losses.json());
     let Some(accepted) = accepted else { return Ok(report) };
+    recovery.take_new_address(context, &mut report)?;
     let plan = recovery.replace_store(plan, bump, &accepted, context, &mut report)?;
     recovery.start(&plan, timeout, &mut report)?;
     if plan.is_done && facts.backup.is_some() && facts.is_written_since_recovery() {

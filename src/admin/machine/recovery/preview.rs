@@ -53,7 +53,10 @@ pub(super) fn show(
             urls.join(","),
             member.data_dir.display()
         ));
-        let further = recovery.trust.plan(&recovery.machine).changes;
+        let mut further = recovery.trust.plan(&recovery.machine).changes;
+        further.extend(recovery.new_address.iter().map(|new| {
+            format!("put the address {} into the member's settings and certificates", new.host)
+        }));
         lines.extend(further.first().map(|_| "The recovery will also:".to_owned()));
         lines.extend(further.iter().map(|change| format!("  - {change}")));
         lines.push("The recovery discards:".to_owned());

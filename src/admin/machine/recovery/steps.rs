@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::disk_space::{DiskSpace, is_disk_full};
 use super::member_settings::{take_master_key, usable_config};
+use super::new_address::NewAddress;
 use super::new_machine::NewMachine;
 use super::sources::{Data, Date, Source, SourceReader, date_of_store};
 use super::trust::{self, TrustPlan};
@@ -17,6 +18,7 @@ use crate::machine::{Machine, systemctl};
 use crate::report::Report;
 use etcd_base::files::Resolved;
 use etcd_base::types::ids::{ClusterId, MemberId};
+use etcd_base::types::shell::shell_word;
 use etcd_cluster::startup::{self, Identity, Inquiry};
 use etcd_command::guard::Harm;
 use etcd_config::Config;
@@ -44,6 +46,9 @@ pub(super) struct Recovery {
     pub(super) source: Source,
     backup: Option<Data>,
     pub(super) trust: TrustPlan,
+    pub(super) new_address: Option<NewAddress>,
+    /// Whether the former members know this one only at other peer URLs.
+    has_moved: bool,
     /// This machine's store, or why it was not read. Neither is known while its member runs.
     stored: Option<Data>,
     pub(super) read_error: Option<SnapshotError>,
@@ -83,6 +88,13 @@ impl Recovery {
             Some(new) => new.config.clone(),
             None => usable_config(&machine)?,
         };
+        let new_address = match &new {
+            Some(_) => None,
+            None => NewAddress::plan(&machine, &config, args, context)?,
+        };
+        if let Some(new) = &new_address {
+            config = new.config.clone();
+        }
         let is_key_unchecked = take_master_key(&mut config, &machine, args)?;
         let space = DiskSpace::measure(&config, &source);
         let credentials = match startup::peer_credentials(&config) {
@@ -122,6 +134,8 @@ impl Recovery {
             source,
             backup,
             trust,
+            has_moved: new_address.is_some(),
+            new_address,
             stored: None,
             read_error: None,
             accepts_data_loss,
@@ -227,6 +241,7 @@ impl Recovery {
                 .collect(),
             is_repeated: self.dir.is_repeated(&self.request()),
         };
+        self.has_moved |= facts.has_moved();
         let plan = plan_recovery(&facts).map_err(|error| failed(&error))?;
         if let Some(refusal) = facts.start.lacks_recovered_data().filter(|_| self.backup.is_none())
         {
@@ -259,6 +274,19 @@ impl Recovery {
             ),
             None => format!("{dir} holds no data; mount its disk if that is missing, {advice}"),
         })
+    }
+
+    /// Comes before the second look at the cluster, because the other members accept only a
+    /// certificate that has the caller's address.
+    pub(super) fn take_new_address(
+        &mut self,
+        context: &Context,
+        report: &mut Report,
+    ) -> Result<(), CommandError> {
+        let Some(new) = &self.new_address else { return Ok(()) };
+        new.apply(&self.machine, context, report)?;
+        self.credentials = startup::peer_credentials(&self.config)?;
+        Ok(())
     }
 
     /// Stops the member and gives it the new store. After a failure the member runs as before, if it
@@ -433,6 +461,25 @@ impl Recovery {
         }
     }
 
+    /// A token leads to its issuer's member, so that one must be told this member's new URL by hand.
+    fn how_to_regain_an_issuer(&self) -> String {
+        let member = &self.config.member;
+        let urls = member.initial_advertise_peer_urls.iter();
+        let entries: Vec<_> = urls.map(|url| format!("{}={url}", member.name)).collect();
+        let entries = entries.join(",");
+        let others = self.machine.as_written().for_other_machines();
+        let how = match Advice::Rejoin.command(&others) {
+            Some(rejoin) => {
+                format!("etcd config set initial-cluster={} && {rejoin}", shell_word(&entries))
+            }
+            None => format!(
+                "set initial-cluster to {entries}, and {}",
+                Advice::Rejoin.instruction(&others)
+            ),
+        };
+        format!("on a machine with the CA keys, which then creates the tokens:\n{how}")
+    }
+
     fn advice(&self, plan: &RecoveryPlan) -> Vec<String> {
         let layout = &self.machine.layout;
         let dir = layout.dir();
@@ -445,9 +492,21 @@ impl Recovery {
             advice.extend(trust::advice(&self.machine));
         } else if plan.identity.is_some() {
             let others = installation.for_other_machines();
-            let rejoin = Advice::Rejoin.command(&others);
-            let rejoin = rejoin.unwrap_or_else(|| Advice::Rejoin.instruction(&others));
-            advice.push(format!("on each former member that still exists{names}:\n{rejoin}"));
+            // A token tells a former member where this one is now.
+            let (how, rejoin) = match installation.pki_dir() {
+                Some(_) if self.has_moved => {
+                    advice.extend((!layout.has_ca()).then(|| self.how_to_regain_an_issuer()));
+                    let create = CertTask::ADD_ISSUER.command(dir);
+                    advice.push(format!("for each former member, create a token:\n{create}"));
+                    (", with its token", Advice::RejoinWithToken)
+                }
+                None if self.has_moved => {
+                    (", once its --initial-cluster has this member's new peer URL", Advice::Rejoin)
+                }
+                _ => ("", Advice::Rejoin),
+            };
+            let rejoin = rejoin.command(&others).unwrap_or_else(|| rejoin.instruction(&others));
+            advice.push(format!("on each former member that still exists{names}{how}:\n{rejoin}"));
         }
         if matches!(installation.certificates(), Certificates::Ours(_)) && layout.issuer().exists()
         {
