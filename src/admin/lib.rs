@@ -30,3 +30,5 @@ pub mod preflight;
 pub mod reload;
 mod report;
 pub mod user_certificate;
+
+pub use machine::settings::is_foreign;

@@ -280,6 +280,29 @@ impl Advice {
     }
 }
 
+impl Installation {
+    /// What brings a cluster back whose members have all moved, so that none can call another.
+    pub fn after_all_have_moved(&self) -> String {
+        let others = self.for_other_machines();
+        let rejoin = match self.pki_dir() {
+            Some(_) => format!(
+                "{}, with a token from the recovered machine",
+                Advice::RejoinWithToken.instruction(&others)
+            ),
+            None => Advice::Rejoin.instruction(&others),
+        };
+        let first = match self.pki_dir() {
+            Some(_) => "",
+            None => "put the new peer URLs into every member's --initial-cluster, and ",
+        };
+        format!(
+            "if all members have new addresses, {first}on only one machine, the one with the \
+             newest data, {}; then, on each other machine, {rejoin}",
+            Advice::Recover.instruction(self)
+        )
+    }
+}
+
 /// The commands that show the log of any unit, and that restart it.
 pub fn unit_commands(unit: &str) -> (String, String) {
     (format!("journalctl -u {unit} -n 20"), format!("systemctl restart {unit}"))

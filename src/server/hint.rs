@@ -110,16 +110,21 @@ impl<'a> Hints<'a> {
     }
 
     fn for_system_error(&self, error: &ServerError) -> Option<String> {
-        match system_error(error)? {
-            ErrorKind::AddrNotAvailable if self.installation.is_packaged() => {
-                self.say("if this machine's address has changed", &Advice::Rejoin)
-            }
-            ErrorKind::AddrNotAvailable => Some(
-                "if this machine's address has changed, put the new address into the member's URLs"
-                    .to_owned(),
-            ),
-            _ => None,
+        if system_error(error)? != ErrorKind::AddrNotAvailable {
+            return None;
         }
+        if self.installation.is_packaged() {
+            return self.after_move("if this machine's address has changed");
+        }
+        let hint =
+            "if this machine's address has changed, put the new address into the member's URLs";
+        Some(hint.to_owned())
+    }
+
+    /// The member cannot know whether the others have moved too.
+    pub(super) fn after_move(&self, purpose: &str) -> Option<String> {
+        let rejoin = self.say(purpose, &Advice::Rejoin)?;
+        Some(format!("{rejoin}. But {}", self.installation.after_all_have_moved()))
     }
 
     fn repeat_join(&self) -> Option<String> {

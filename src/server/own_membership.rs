@@ -99,7 +99,7 @@ pub(super) async fn warn_if_moved(config: &Config, node: &Node) {
     if !updates_itself(config, node)
         && let Some(moved) = peer_url_mismatch(config, node.id(), &own.peer_urls).await
     {
-        let hint = Hints::of_this_process(config).say("to change the member list", &Advice::Rejoin);
+        let hint = Hints::of_this_process(config).after_move("to change the member list");
         tracing::warn!(
             "local-member-id" = %node.id(),
             "listed-peer-urls" = own.peer_urls.join(","),

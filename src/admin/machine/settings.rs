@@ -57,7 +57,7 @@ fn address(url: &Url) -> Option<IpAddr> {
 }
 
 /// Whether the URL names an IP address that this machine does not have.
-pub(crate) fn is_foreign(url: &Url) -> bool {
+pub fn is_foreign(url: &Url) -> bool {
     address(url).is_some_and(|address| UdpSocket::bind((address, 0)).is_err())
 }
 

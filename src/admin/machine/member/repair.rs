@@ -200,6 +200,7 @@ impl Member<'_> {
                      other members are down, start or repair them; if they refuse this machine's \
                      certificate, {remedy}"
                 ));
+                self.report.warn(self.machine.as_written().after_all_have_moved());
             }
         }
         Ok(())

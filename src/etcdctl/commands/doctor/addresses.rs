@@ -1,13 +1,18 @@
 //! Findings about members that are not where the member list says.
 
+use super::issuers::create_token;
 use super::probe::MOVED;
 use super::quorum::host;
 use super::report::Report;
 use super::survey::{Probe, Survey, name_of};
 use etcd_admin::checklist::{Finding, Severity};
 use etcd_base::types::url::Url;
-use etcd_installation::Advice;
+use etcd_installation::{Advice, Installation};
 use etcd_proto::etcdserverpb::Member;
+
+/// The words for a machine that doctor cannot name, because it does not reach the other members.
+pub(super) const WITH_NEWEST_DATA: &str =
+    "the machine where `etcd recover --dry-run` shows the highest revision";
 
 pub(super) fn check(survey: &Survey, report: &mut Report) {
     if survey.members.len() > 1 {
@@ -17,6 +22,50 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
     if !survey.members.is_empty() {
         report.add_all(survey.probes.iter().filter_map(|it| unlisted(survey, it)));
     }
+}
+
+/// Where the members respond, if there are such and none does at a URL of the member list.
+pub(super) fn if_all_have_moved(survey: &Survey) -> Option<Vec<String>> {
+    let mut evidence = Vec::new();
+    for (url, standing) in &survey.standings {
+        let member = survey.members.iter().find(|member| member.id == standing.member)?;
+        if member.peer_ur_ls.iter().any(|listed| Url::parse(listed).is_ok_and(|it| it == *url)) {
+            return None;
+        }
+        let listed = member.peer_ur_ls.join(",");
+        evidence.push(format!("{} runs at {url}, but is listed at {listed}", name_of(member)));
+    }
+    (!evidence.is_empty()).then_some(evidence)
+}
+
+/// Adds the steps for members that have all moved. The recovery runs on `machine`.
+pub(super) fn with_recovery(
+    survey: &Survey,
+    finding: Finding,
+    machine: &str,
+    on: &Installation,
+) -> Finding {
+    let has_tokens = survey.here().pki_dir().is_some();
+    let first = if has_tokens { "" } else { "put the new peer URLs into each --initial-cluster, " };
+    let stop = if on.unit().is_some() { "" } else { "stop the member and " };
+    let text = format!(
+        "If all members have new addresses, {first}choose {machine}, and {stop}recover the cluster \
+         only there:"
+    );
+    let finding = finding.advise(text, &Advice::Recover, on);
+    if !has_tokens {
+        return finding.advise(
+            "Then, on each other machine:",
+            &Advice::Rejoin,
+            &survey.elsewhere(),
+        );
+    }
+    let text = "Then create a token there for each other member:".to_owned();
+    create_token(survey, finding, text, "NAME", true).advise(
+        "Then, on that member's machine:",
+        &Advice::RejoinWithToken,
+        &survey.elsewhere(),
+    )
 }
 
 fn moved(survey: &Survey, member: &Member) -> Option<Finding> {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::addresses;
 use super::data::is_in_doubt;
 use super::probe::is_connected;
 use super::report::Report;
@@ -202,6 +203,9 @@ pub(super) fn no_quorum(survey: &Survey, evidence: impl Iterator<Item = String>)
     if let Some(pods) = &survey.pods {
         return pods.recover(finding);
     }
+    if let Some(evidence) = addresses::if_all_have_moved(survey).filter(|_| !is_forming(survey)) {
+        return after_move(survey, finding.evidence(evidence));
+    }
     if 2 * silent_voters(survey).len() < survey.voters().count() {
         return finding.advise(
             "Enough members are running, but they cannot elect a leader. \
@@ -218,8 +222,29 @@ pub(super) fn no_quorum(survey: &Survey, evidence: impl Iterator<Item = String>)
     if is_forming(survey) { finding } else { with_recovery(survey, finding) }
 }
 
-/// Adds how to continue when a majority of the machines is lost.
-fn with_recovery(survey: &Survey, finding: Finding) -> Finding {
+/// Adds how to continue when no member that responds is where the others look for it.
+fn after_move(survey: &Survey, finding: Finding) -> Finding {
+    let are_all_seen = silent_voters(survey).is_empty();
+    let finding = if are_all_seen {
+        finding
+    } else {
+        let text = "If a member that is down still has its address, run this on its machine:";
+        finding.advise(text, &Advice::Restart, &survey.elsewhere())
+    };
+    let Some(member) = newest(survey).filter(|_| are_all_seen) else {
+        return addresses::with_recovery(
+            survey,
+            finding,
+            addresses::WITH_NEWEST_DATA,
+            &survey.here(),
+        );
+    };
+    let machine = format!("the machine of {}", name_of(member));
+    addresses::with_recovery(survey, finding, &machine, &survey.elsewhere())
+}
+
+/// The member with the longest log among those that run, if that is known.
+fn newest(survey: &Survey) -> Option<&Member> {
     let left = survey.members.iter().filter(|it| !presence(survey, it).is_missing());
     let reach = |member: &&Member| {
         let position = survey.standing_of(member.id).and_then(|standing| standing.position);
@@ -227,7 +252,12 @@ fn with_recovery(survey: &Survey, finding: Finding) -> Finding {
     };
     let left: Vec<_> = left.collect();
     let is_known = left.len() == 1 || left.iter().all(|member| reach(member).is_some());
-    let newest = left.into_iter().max_by_key(reach).filter(|_| is_known);
+    left.into_iter().max_by_key(reach).filter(|_| is_known)
+}
+
+/// Adds how to continue when a majority of the machines is lost.
+fn with_recovery(survey: &Survey, finding: Finding) -> Finding {
+    let newest = newest(survey);
     let survivor = newest.map_or("the member with the newest data".to_owned(), name_of);
     if survey.has_go_members() {
         return finding.advice(format!(

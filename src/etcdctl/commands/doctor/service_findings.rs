@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use super::addresses::{self, WITH_NEWEST_DATA};
 use super::judgement::Facts;
 use super::member_files::MemberFiles;
 use super::quorum::silent_voters;
@@ -10,6 +11,7 @@ use super::service::{Examination, LocalService, Membership, Start};
 use super::survey::Survey;
 use super::units::Units;
 use etcd_admin::checklist::{Finding, Severity};
+use etcd_admin::is_foreign;
 use etcd_config::{Policy, unknown_backup_variables};
 use etcd_installation::{Advice, Installation};
 use etcd_lifecycle::Cause;
@@ -80,6 +82,14 @@ pub(super) fn check(facts: &Facts, report: &mut Report) -> bool {
         report.add_all((!is_running).then(|| finding.advise(text, &Advice::Restart, on)));
         return true;
     }
+    let mut listens = service.config.iter().flat_map(|config| &config.member.listen_peer_urls);
+    let lost = listens.find(|url| is_foreign(url));
+    if let Some(url) = lost.filter(|_| !is_running && has_data && found.responder.is_none()) {
+        let finding =
+            finding.evidence([format!("this machine does not have the address of {url}")]);
+        report.add(after_move(survey, finding, on));
+        return true;
+    }
     let needs_repair =
         matches!(start.membership, Membership::Repairable { .. } | Membership::Broken(_, Some(_)));
     let awaited = awaited(service, survey);
@@ -97,6 +107,21 @@ pub(super) fn check(facts: &Facts, report: &mut Report) -> bool {
         report.add_all(advise(finding, on, found, start, awaited));
     }
     needs_repair || needs_owner
+}
+
+/// The other members' addresses may have changed too, which cannot be told from their being down.
+fn after_move(survey: &Survey, finding: Finding, on: &Installation) -> Finding {
+    let finding = if on.pki_dir().is_some() {
+        finding
+    } else {
+        finding.advice("First put the new address into the member's URLs and certificates.")
+    };
+    let finding = finding.advise("If only some members have new addresses:", &Advice::Rejoin, on);
+    if survey.standings.is_empty() {
+        addresses::with_recovery(survey, finding, WITH_NEWEST_DATA, on)
+    } else {
+        finding
+    }
 }
 
 fn with_owners(mut finding: Finding, files: &MemberFiles, on: &Installation) -> Finding {
