@@ -6,7 +6,7 @@ use futures::future::join_all;
 use tokio::io::AsyncReadExt;
 use tokio::time::{Instant, timeout_at};
 
-use super::issuers::with_token;
+use super::issuers::{create_token, with_token};
 use super::judgement::Facts;
 use super::report::Report;
 use super::service::LocalService;
@@ -15,7 +15,7 @@ use etcd_admin::checklist::{Finding, Severity};
 use etcd_base::types::url::Url;
 use etcd_cluster::startup::peer_credentials;
 use etcd_config::MemberFile;
-use etcd_installation::{Advice, Certificates, Installation};
+use etcd_installation::{Advice, CertTask, Certificates, Installation};
 use etcd_net::transport::{DialError, HandshakeFailure, VerifyFailure, dial};
 use etcd_proto::etcdserverpb::Member;
 
@@ -94,9 +94,10 @@ pub(super) async fn call(
 }
 
 pub(super) fn check(facts: &Facts, report: &mut Report) {
-    let Facts { survey, handshakes, service: Some((service, _)), .. } = facts else { return };
+    let Facts { survey, handshakes, service: Some((service, found)), .. } = facts else { return };
     let Some(config) = &service.config else { return };
     let mut own = Vec::new();
+    let mut is_outnumbered = false;
     for (url, failure) in &handshakes.0 {
         let member = survey.members.iter().find(|it| it.peer_ur_ls.contains(&url.to_string()));
         let HandshakeFailure::Untrusted(why) = failure else {
@@ -108,6 +109,7 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
         let has_odd_ca = *why == VerifyFailure::UnknownIssuer
             && !survey.probes.iter().any(|probe| probe.is_here && probe.has_leader)
             && handshakes.0.iter().filter(|(_, other)| other == failure).count() > 1;
+        is_outnumbered |= has_odd_ca;
         if has_odd_ca || service.peer_urls().contains(url) {
             own.push(evidence);
         } else {
@@ -115,7 +117,14 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
             let name = initial.map_or(url.host(), |(name, _)| name);
             let name = member.map_or_else(|| name.to_owned(), name_of);
             let on = member.map_or_else(|| survey.elsewhere(), |it| survey.installation_of(it));
-            report.add(wrong(survey, &name, vec![evidence], &on));
+            // A member publishes its client URLs when it first serves in a cluster.
+            let is_stranger = *why == VerifyFailure::UnknownIssuer
+                && member.is_some_and(|it| !it.is_learner && it.client_ur_ls.is_empty());
+            report.add(if is_stranger {
+                stranger(survey, &name, evidence, &on)
+            } else {
+                wrong(survey, &name, vec![evidence], &on)
+            });
         }
     }
     let has_expired = facts.files.as_ref().is_some_and(|it| !it.expired(facts.now).is_empty());
@@ -127,7 +136,13 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
         own.extend(
             tls.trusted_ca_file.iter().map(|it| format!("the trusted CAs are in {}", it.display())),
         );
-        report.add(wrong(survey, &config.member.name, own, &service.installation));
+        let name = &config.member.name;
+        let has_data = found.start.as_ref().is_none_or(|start| start.has_data);
+        report.add(if is_outnumbered && has_data {
+            outnumbered(survey, name, own, &service.installation)
+        } else {
+            wrong(survey, name, own, &service.installation)
+        });
     }
 }
 
@@ -146,14 +161,90 @@ fn describe(why: &VerifyFailure) -> String {
 fn wrong(survey: &Survey, name: &str, evidence: Vec<String>, on: &Installation) -> Finding {
     let summary = format!("The peer certificate of {name} fails verification.");
     let finding = Finding::new(Severity::Critical, "peer-certificate", summary).evidence(evidence);
-    if matches!(survey.here().certificates(), Certificates::Ours(_)) {
-        return with_token(survey, finding, "To replace the certificate", name, on);
-    }
-    finding
-        .advice(
-            "Give the member a certificate from the same CA as the other \
-                members. The certificate must include the host of the peer URL, and \
-                allow serverAuth and clientAuth.",
+    with_replacement(survey, finding, None, name, on)
+}
+
+fn other_cas(name: &str, evidence: Vec<String>) -> Finding {
+    let summary =
+        format!("{name} and the other members have peer certificates from different CAs.");
+    Finding::new(Severity::Critical, "peer-certificate", summary).evidence(evidence)
+}
+
+/// Another machine runs with another CA, at the URL of a founder that has never served here.
+fn stranger(survey: &Survey, name: &str, evidence: String, on: &Installation) -> Finding {
+    let unused = format!("{name} has never served in this cluster");
+    let finding = other_cas(name, vec![evidence, unused]).advice(format!(
+        "If this cluster was formed by reinstalled machines, {name} may hold the only copy of the \
+         earlier data. Do not wipe it, and run `etcdctl doctor` on its machine."
+    ));
+    with_replacement(
+        survey,
+        finding,
+        Some(&format!("If {name} has no data that you need")),
+        name,
+        on,
+    )
+}
+
+/// This member has data, and several others have another CA. Their data cannot be seen from here.
+fn outnumbered(survey: &Survey, name: &str, evidence: Vec<String>, on: &Installation) -> Finding {
+    let finding = other_cas(name, evidence)
+        .advise(
+            format!(
+                "If the other machines were reinstalled, they may serve an empty cluster, and \
+                 {name} holds the only copy of the data. To keep it, run this on each of them:"
+            ),
+            &Advice::Stop,
+            &survey.elsewhere(),
         )
+        .advise(
+            format!(
+                "Then {}recover the cluster on this machine:",
+                if on.unit().is_some() { "" } else { "stop this member, and " }
+            ),
+            &Advice::Recover,
+            on,
+        );
+    let finding = match on.pki_dir() {
+        Some(dir) => {
+            let text = "Then create a token here for each other member:".to_owned();
+            create_token(survey, finding, text, "NAME", true).remedy(
+                "Then run this on that member's machine, and confirm that it leaves its cluster:",
+                CertTask::Rejoin { force: true }.command(&dir),
+            )
+        }
+        None => finding.advise(
+            "Then give all members certificates from one CA, and on each other machine:",
+            &Advice::Rejoin,
+            &survey.elsewhere(),
+        ),
+    };
+    with_replacement(
+        survey,
+        finding,
+        Some("Only if the other members still have the data"),
+        name,
+        on,
+    )
+}
+
+/// Adds how the member `name` gets another certificate.
+fn with_replacement(
+    survey: &Survey,
+    finding: Finding,
+    condition: Option<&str>,
+    name: &str,
+    on: &Installation,
+) -> Finding {
+    if matches!(survey.here().certificates(), Certificates::Ours(_)) {
+        let condition = condition.unwrap_or("To replace the certificate");
+        return with_token(survey, finding, condition, name, on);
+    }
+    let give = condition.map_or("Give".to_owned(), |condition| format!("{condition}, give"));
+    finding
+        .advice(format!(
+            "{give} {name} a certificate from the same CA as the other members. The certificate \
+             must include the host of the peer URL, and allow serverAuth and clientAuth."
+        ))
         .advise(format!("Then, on the machine of {name}:"), &Advice::Restart, on)
 }
