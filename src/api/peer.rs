@@ -1,18 +1,21 @@
 //! The peer port: the calls between members, and etcd's HTTP endpoints for members.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Version};
 use axum::response::Response;
 use axum::routing::any;
 use serde::{Deserialize, Serialize};
 use tonic::service::Routes;
+use tower::util::MapRequest;
 
 use super::backend::Backend;
 use super::http::{peer_router, respond};
+use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
 use etcd_base::types::version::is_downgrading;
 use etcd_cluster::maintenance::LagService;
 use etcd_lifecycle::Witness;
@@ -78,6 +81,27 @@ pub fn router(backend: &Arc<Backend>) -> Router {
         .merge(super::peer_repair::router(backend))
         .merge(peer_router(backend))
         .fallback(respond::not_found_for)
+}
+
+/// A proxy may accept HTTP/2 and forward HTTP/1.1, which the calling member cannot tell.
+pub fn with_http1_warning<B>(
+    router: Router,
+) -> MapRequest<Router, impl Fn(Request<B>) -> Request<B> + Clone> {
+    MapRequest::new(router, warn_if_http1)
+}
+
+fn warn_if_http1<B>(request: Request<B>) -> Request<B> {
+    static QUIET: LazyLock<RateLimitedLog> =
+        LazyLock::new(|| RateLimitedLog::once_in(Duration::from_secs(15)));
+    if request.version() != Version::HTTP_2 && request.uri().path().starts_with("/peer.Raft/") {
+        QUIET.log(|_| {
+            tracing::warn!(
+                "a peer's request has arrived over HTTP/1.1, but members need HTTP/2; make the \
+                 proxy in front of this member's peer port forward TCP connections unchanged"
+            );
+        });
+    }
+    request
 }
 
 fn of_cluster(backend: &Backend, mut response: Response) -> Response {

@@ -244,7 +244,8 @@ impl Listeners {
             for url in bound.urls() {
                 tracing::info!(address = %url, "serving peer traffic");
             }
-            serve(bound, serving.clone(), service.clone())?;
+            let service = etcd_api::peer::with_http1_warning(service.clone());
+            serve(bound, serving.clone(), service)?;
         }
         Ok(())
     }

@@ -21,6 +21,7 @@ use super::admission::{PeerIdentity, is_from_recipient};
 use super::backoff::Backoff;
 use super::connections::PeerHeaders;
 use super::counted_stream::{Counted, counted};
+use super::http1_warning::Http1Warning;
 use super::metrics::{PeerMetrics, Presence, Traffic};
 use super::tunnel::Tunnel;
 use etcd_base::tasks::joined::FutureSet;
@@ -59,6 +60,7 @@ pub(super) struct Connector {
     is_tunnelled: AtomicBool,
     /// Why no peer URL led to the peer at the last check. While it is set, a tunnel comes first.
     url_failure: Mutex<Option<String>>,
+    http1_warning: Http1Warning,
     #[cfg(test)]
     dialer: Option<crate::simulation::SimulatedDialer>,
 }
@@ -83,6 +85,7 @@ impl Connector {
             tunnel: Mutex::default(),
             is_tunnelled: AtomicBool::new(false),
             url_failure: Mutex::default(),
+            http1_warning: Http1Warning::new(),
             #[cfg(test)]
             dialer: identity.dialer.clone(),
         }
@@ -307,7 +310,13 @@ impl Connector {
         // Double the ping timeout: TCP and TLS 1.2 take three round trips, a ping only one.
         let limit = 2 * self.ping_timeout;
         match timeout(limit, dialled).await {
-            Ok(result) => result.map_err(|error| error.to_string()),
+            Ok(Ok(connection)) => Ok(self.http1_warning.watch(connection, url)),
+            Ok(Err(error)) => {
+                if error.is_protocol_refused() {
+                    self.http1_warning.log(url);
+                }
+                Err(error.to_string())
+            }
             Err(_) => Err(format!("dial {url}: no connection within {limit:?}")),
         }
     }

@@ -13,6 +13,7 @@ mod full_disk;
 pub mod fuzz;
 mod heartbeat_call;
 mod history;
+mod http1_warning;
 mod key_hash;
 mod log_reversion;
 mod metrics;

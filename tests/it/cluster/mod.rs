@@ -11,6 +11,7 @@ mod faults;
 mod fleet;
 mod forwarding;
 mod health;
+mod http1_proxy;
 mod large_deletion;
 mod late_cleanups;
 mod lease_checkpoints;

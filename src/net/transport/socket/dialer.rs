@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use rustls::ClientConfig;
+use rustls::{AlertDescription, ClientConfig};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::UnixStream;
 
@@ -59,6 +59,15 @@ impl DialError {
             Self::Handshake { source, .. } => Some(explain(source)),
             _ => None,
         }
+    }
+
+    /// Whether the server has ended the TLS handshake because it does not speak the offered protocol.
+    pub fn is_protocol_refused(&self) -> bool {
+        let Self::Handshake { source, .. } = self else { return false };
+        matches!(
+            source.get_ref().and_then(|cause| cause.downcast_ref()),
+            Some(rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol))
+        )
     }
 }
 

@@ -13,6 +13,9 @@ pub trait Observer: Unpin {
     /// `bytes` is 0 at the end of the stream.
     fn on_read(&mut self, bytes: usize);
 
+    /// Is called with the bytes of each read, before [`Self::on_read`].
+    fn on_data(&mut self, _data: &[u8]) {}
+
     fn on_read_error(&mut self, _error: &io::Error) {}
 
     fn on_write(&mut self, _bytes: usize) {}
@@ -38,7 +41,11 @@ impl<S: AsyncRead + Unpin, O: Observer> AsyncRead for Observed<S, O> {
         let before = buffer.filled().len();
         let read = ready!(Pin::new(&mut self.inner).poll_read(context, buffer));
         match &read {
-            Ok(()) => self.observer.on_read(buffer.filled().len() - before),
+            Ok(()) => {
+                let data = buffer.filled().get(before..).unwrap_or_default();
+                self.observer.on_data(data);
+                self.observer.on_read(data.len());
+            }
             Err(error) => self.observer.on_read_error(error),
         }
         Poll::Ready(read)
