@@ -159,12 +159,6 @@ pub enum StorageError {
     Io { what: &'static str, path: PathBuf, source: io::Error },
     #[error("state database {}: cannot {what}: {}{}", dir.display(), cause(source), advice(source))]
     Engine { what: &'static str, dir: PathBuf, source: fjall::Error },
-    /// fjall's flushes or compactions have made no progress for too long.
-    #[error(
-        "state database: {space} has been stalled for {seconds} s ({sealed} sealed memtables, \
-         {runs} runs in level 0): the disk is too slow or full; check the disk, then restart etcd"
-    )]
-    Stalled { space: &'static str, seconds: u64, sealed: usize, runs: usize },
     #[error("state database {}: cannot reopen it after the disk was full: the preceding log lines say why", dir.display())]
     Closed { dir: PathBuf },
     /// The disk filled up during a major compaction. The database is unchanged and usable.

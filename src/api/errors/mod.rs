@@ -36,7 +36,7 @@ fn refused(reason: Refusal, status: Status) -> Status {
 
 pub(crate) fn of_defragment(error: DefragmentError) -> Status {
     match error {
-        DefragmentError::NoSpace { .. } | DefragmentError::Busy => {
+        DefragmentError::NoSpace { .. } => {
             Status::resource_exhausted(format!("etcdserver: {error}"))
         }
         DefragmentError::Stopped => stopped(),
@@ -412,9 +412,7 @@ mod tests {
 
     #[test]
     fn a_disk_that_cannot_be_defragmented_now_is_exhausted() {
-        for error in [DefragmentError::Busy, DefragmentError::NoSpace { needed: 7 }] {
-            let status = of_defragment(error);
-            assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
-        }
+        let status = of_defragment(DefragmentError::NoSpace { needed: 7 });
+        assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
     }
 }

@@ -51,9 +51,6 @@ pub enum DefragmentError {
         "defragmenting needs {needed} bytes of disk until it is done, and too few would stay free"
     )]
     NoSpace { needed: u64 },
-    /// Writes arrive faster than the disk can store them.
-    #[error("the disk is too busy with writes to defragment; try again later")]
-    Busy,
     #[error("the member is stopping")]
     Stopped,
 }
@@ -96,7 +93,7 @@ impl Defragmenter {
         let mut freed = None;
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            let sizes = self.reader.sizes();
+            let sizes = self.sizes().await;
             // On a disk that refuses writes, each compaction is the operator's way out.
             let is_urgent = self.space.room() < FreeSpace::Ample && freed != Some(sizes.freed);
             if !is_urgent && Instant::now() < due {
@@ -126,7 +123,7 @@ impl Defragmenter {
 
     async fn in_turn(&self, turn: OwnedMutexGuard<u64>) -> Result<(), DefragmentError> {
         self.wait_for_compaction().await;
-        let sizes = self.reader.sizes();
+        let sizes = self.sizes().await;
         if !is_worth_it(sizes, *turn) {
             self.took.observe(0.0);
             tracing::info!(
@@ -143,15 +140,20 @@ impl Defragmenter {
         self.merge(turn, sizes).await.unwrap_or(Err(DefragmentError::Stopped))
     }
 
+    async fn sizes(&self) -> Sizes {
+        let reader = self.reader.clone();
+        spawn_blocking(move || reader.sizes()).await.unwrap_or_else(|_| self.reader.known_sizes())
+    }
+
     /// Waits for a running compaction, whose deletions would otherwise keep their space. Gives up
     /// if it stalls.
     async fn wait_for_compaction(&self) {
-        let mut freed = self.reader.sizes().freed;
+        let mut freed = self.reader.known_sizes().freed;
         let mut moved = Instant::now();
         let records = u32::try_from(self.reader.key_counts().1).unwrap_or(u32::MAX);
         let stall = COMPACTION_STALL + STALL_PER_RECORD * records;
         while self.reader.is_compacting() {
-            let now = self.reader.sizes().freed;
+            let now = self.reader.known_sizes().freed;
             if now != freed {
                 freed = now;
                 moved = Instant::now();
@@ -216,7 +218,6 @@ impl Defragmenter {
 /// Maps a failed defragmentation to the client's error; `Err` if the process must stop.
 fn refusal(error: StateError, sizes: Sizes) -> Result<DefragmentError, StateError> {
     match error {
-        StateError::Storage(StorageError::Stalled { .. }) => Ok(DefragmentError::Busy),
         StateError::Storage(StorageError::NoSpaceToMerge) => {
             Ok(DefragmentError::NoSpace { needed: sizes.stored() })
         }
@@ -272,11 +273,11 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_cannot_keep_up_is_busy_and_other_failures_end_the_process() {
-        let stalled = StorageError::Stalled { space: "records", seconds: 61, sealed: 1, runs: 0 };
+    fn a_full_disk_refuses_a_defragmentation_and_other_failures_end_the_process() {
         let refusal =
             |error| refusal(error, Sizes { allocated: 9, in_use: 7, freed: 0, overhead: 0 });
-        assert!(matches!(refusal(stalled.into()), Ok(DefragmentError::Busy)));
+        let full = refusal(StorageError::NoSpaceToMerge.into());
+        assert!(matches!(full, Ok(DefragmentError::NoSpace { needed: 7 })));
         assert!(refusal(StateError::Incomplete("a lease is gone".to_owned())).is_err());
     }
 

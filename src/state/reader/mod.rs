@@ -476,11 +476,21 @@ impl Reader {
         Ok(Arc::clone(&state.auth))
     }
 
+    /// May block on a slow disk.
     pub fn sizes(&self) -> Sizes {
+        self.sizes_by(Engine::disk_bytes)
+    }
+
+    /// Like [`Self::sizes`], but never blocks, so `allocated` may be some seconds old.
+    pub fn known_sizes(&self) -> Sizes {
+        self.sizes_by(Engine::known_disk_bytes)
+    }
+
+    fn sizes_by(&self, disk_bytes: fn(&Engine) -> u64) -> Sizes {
         let state = self.shared.published.load();
         let in_use = state.live;
         // Data still in memtables has no disk space yet, so report at least the size in use.
-        let allocated = state.records.engine.disk_bytes().max(in_use);
+        let allocated = disk_bytes(&state.records.engine).max(in_use);
         let each = state.records.engine.cipher().map_or(0, |_| Cipher::OVERHEAD as u64);
         Sizes { allocated, in_use, freed: state.freed, overhead: each * state.root.revisions() }
     }

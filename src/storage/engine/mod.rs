@@ -7,7 +7,7 @@
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -84,6 +84,8 @@ struct Inner {
     runs: RunQueue,
     options: Options,
     merges: AtomicBool,
+    /// The last result of [`Engine::disk_bytes`].
+    disk_bytes: AtomicU64,
     /// Whether the process survives a failed write, because this database can be discarded.
     expendable: AtomicBool,
     dir: PathBuf,
@@ -137,6 +139,7 @@ impl Engine {
             runs: RunQueue::default(),
             options: options.clone(),
             merges: AtomicBool::new(false),
+            disk_bytes: AtomicU64::new(0),
             expendable: AtomicBool::new(false),
             dir: dir.to_path_buf(),
             last_in_tables,
@@ -329,9 +332,17 @@ impl Engine {
     }
 
     /// Size of all tables and memtables. Journals are left out, because they are preallocated.
+    /// Blocks while fjall syncs a manifest.
     pub fn disk_bytes(&self) -> u64 {
         let Ok(database) = self.database() else { return 0 };
-        database.table_bytes().saturating_add(database.db.write_buffer_size())
+        let bytes = database.table_bytes().saturating_add(database.db.write_buffer_size());
+        self.inner.disk_bytes.store(bytes, Ordering::Relaxed);
+        bytes
+    }
+
+    /// What [`Self::disk_bytes`] has returned last. It never blocks.
+    pub fn known_disk_bytes(&self) -> u64 {
+        self.inner.disk_bytes.load(Ordering::Relaxed)
     }
 }
 

@@ -101,7 +101,7 @@ impl Engine {
             {
                 keyspace.major_compact().map_err(self.failed("merge"))?;
             }
-            write_stall::wait_for_room(&database.db, space, keyspace, || self.is_merging())?;
+            write_stall::wait_for_room(&database.db, space, keyspace)?;
         }
         Ok(())
     }

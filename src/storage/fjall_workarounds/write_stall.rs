@@ -1,9 +1,9 @@
-//! Backpressure for fjall with a timeout.
+//! Backpressure for fjall that notices a failure.
 //!
 //! fjall sleeps inside a commit while 4 memtables await flushing or 30 runs await compaction,
 //! without checking that its flush thread is alive. On a full disk it would sleep for ever. So we
-//! wait before the commit, at lower thresholds, check for a failed database meanwhile, and time out
-//! with an error.
+//! wait before the commit, at lower thresholds, and check for a failed database meanwhile. There is
+//! no timeout: a disk that is only slow or frozen recovers, and a restart would not help it.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -16,20 +16,18 @@ use crate::keyspace::Space;
 /// Limits for sealed memtables and level-0 runs, below fjall's own of 4 and 30.
 const SEALED_LIMIT: usize = 3;
 const RUNS_LIMIT: usize = 28;
-/// A disk that needs longer to flush one memtable cannot serve a cluster.
-const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// A wait of this length is logged.
+const LONG_STALL: Duration = Duration::from_secs(60);
 /// Polling interval, short compared with a flush.
 const STEP: Duration = Duration::from_millis(1);
 
-/// Waits until `keyspace` can take a commit without stalling inside fjall. The timeout restarts
-/// while `excused` returns true.
+/// Waits until `keyspace` can take a commit without stalling inside fjall.
 pub(crate) fn wait_for_room(
     db: &Database,
     space: Space,
     keyspace: &Keyspace,
-    excused: impl Fn() -> bool,
 ) -> Result<(), StorageError> {
-    wait(db, space, keyspace, SEALED_LIMIT, STALL_TIMEOUT, excused)
+    wait(db, space, keyspace, SEALED_LIMIT)
 }
 
 /// Waits until the memtables recovered from the journal are flushed, so that writes do not stall
@@ -53,17 +51,7 @@ pub(crate) fn written_out(
     space: Space,
     keyspace: &Keyspace,
 ) -> Result<(), StorageError> {
-    flushed(db, space, keyspace, || false)
-}
-
-/// Like [`written_out`], but the timeout restarts while `excused` returns true.
-pub(crate) fn flushed(
-    db: &Database,
-    space: Space,
-    keyspace: &Keyspace,
-    excused: impl Fn() -> bool,
-) -> Result<(), StorageError> {
-    wait(db, space, keyspace, 1, STALL_TIMEOUT, excused)
+    wait(db, space, keyspace, 1)
 }
 
 fn wait(
@@ -71,8 +59,6 @@ fn wait(
     space: Space,
     keyspace: &Keyspace,
     sealed_limit: usize,
-    timeout: Duration,
-    excused: impl Fn() -> bool,
 ) -> Result<(), StorageError> {
     let behind = || {
         let sealed = keyspace.sealed_memtable_count();
@@ -82,19 +68,19 @@ fn wait(
     if behind().is_none() {
         return Ok(());
     }
-    let mut start = Instant::now();
+    let mut unlogged_since = Instant::now();
     while let Some((sealed, runs)) = behind() {
         // Flushing the journal buffer is cheap, and fails if a fjall background thread has failed.
         db.persist(PersistMode::Buffer)
             .map_err(StorageError::engine("flush buffers", keyspace.path()))?;
-        let now = Instant::now();
-        if excused() {
-            start = now;
-        }
-        let waited = now.duration_since(start);
-        if waited > timeout {
-            let seconds = waited.as_secs();
-            return Err(StorageError::Stalled { space: space.name(), seconds, sealed, runs });
+        if unlogged_since.elapsed() > LONG_STALL {
+            unlogged_since = Instant::now();
+            tracing::warn!(
+                keyspace = space.name(),
+                "sealed-memtables" = sealed,
+                "level-0-runs" = runs,
+                "the state database has waited a minute for its tables to be written; check the disk"
+            );
         }
         pause();
     }
@@ -110,7 +96,6 @@ fn pause() {
 
 #[cfg(test)]
 mod tests {
-    use std::cell::Cell;
     use std::path::Path;
 
     use fjall::KeyspaceCreateOptions;
@@ -130,24 +115,16 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_does_not_keep_up_is_given_up_unless_that_is_excused() {
+    fn a_commit_waits_until_the_memtables_are_flushed() {
         let dir = tempfile::tempdir().unwrap();
         let (db, keyspace) = stuck(dir.path());
-        let wait = |excused: &dyn Fn() -> bool| {
-            wait(&db, Space::Records, &keyspace, SEALED_LIMIT, Duration::ZERO, excused)
-        };
-        let error = wait(&|| false).unwrap_err();
-        assert!(matches!(error, StorageError::Stalled { sealed: 3, .. }), "{error}");
-        let polls = Cell::new(0);
-        let excused = || {
-            polls.set(polls.get() + 1);
-            // Start the flush only after the timeout would have expired.
-            if polls.get() == 3 {
-                keyspace.rotate_memtable().unwrap();
-            }
-            true
-        };
-        wait(&excused).unwrap();
-        assert!(polls.get() >= 3);
+        thread::scope(|scope| {
+            let waiter = scope.spawn(|| {
+                wait_for_room(&db, Space::Records, &keyspace).unwrap();
+                keyspace.sealed_memtable_count()
+            });
+            keyspace.rotate_memtable().unwrap();
+            assert!(waiter.join().unwrap() < SEALED_LIMIT);
+        });
     }
 }

@@ -98,7 +98,7 @@ impl Engine {
             keyspace.tree.insert(key, value, seqno);
         }
         self.seal(database, &[Space::Records])?;
-        write_stall::flushed(&database.db, Space::Records, keyspace, || self.is_merging())?;
+        write_stall::written_out(&database.db, Space::Records, keyspace)?;
         failpoint::hit(Point::ApplyUncommitted);
         Ok(())
     }
