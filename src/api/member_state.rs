@@ -67,7 +67,7 @@ impl Backend {
         }
         let smallest =
             RangeRequest { key: "\0".into(), limit: 1, keys_only: true, ..RangeRequest::default() };
-        self.reader.range(&smallest).map(drop).map_err(|error| error.to_string())
+        self.disk.read(|| self.reader.range(&smallest)).map(drop).map_err(|error| error.to_string())
     }
 
     /// Waits up to the request timeout until a Raft entry commits.

@@ -78,6 +78,7 @@ impl Node {
         let apply = Apply {
             machine: parts.machine,
             mark: parts.applied,
+            wal_latency: parts.wal.latency().clone(),
             shared: Arc::clone(&shared),
             id,
             reader: parts.reader.clone(),

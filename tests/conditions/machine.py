@@ -43,11 +43,11 @@ class Machine:
                 settings[f"{prefix}client-cert-auth"] = "true"
         return settings
 
-    async def start(self, variables: list[str]) -> None:
+    async def start(self) -> None:
         if not self.service.is_started:
             flags = [f"--{name}={value}" for name, value in self.settings().items()]
             command = self.syncs.wrap([str(self.programs / "etcd"), *flags])
-            await self.service.start([*enter(self.name), "setpriv", "--pdeathsig", "KILL", "env", *variables, *command])
+            await self.service.start([*enter(self.name), "setpriv", "--pdeathsig", "KILL", *command])
 
     def signal(self, number: signal.Signals) -> None:
         if self.service.process and self.service.process.returncode is None:

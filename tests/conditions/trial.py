@@ -29,8 +29,6 @@ class Trial:
     def __init__(self, case: Case, programs: Path, certificates: Path, logs: Path) -> None:
         self.case = case
         self.logs = logs
-        # Debug builds then switch WAL segments, merge tables and defragment within a trial.
-        self.variables = ["STORAGE_SCALE=16"] if "heavy" in case.flags else []
         network = Network()
         has_tls = "tls" in case.flags
         own_files = certificates if has_tls else None
@@ -47,7 +45,7 @@ class Trial:
 
     async def start(self) -> None:
         for machine in self.machines:
-            await machine.start(self.variables)
+            await machine.start()
 
     async def await_writes(self, since: float) -> float:
         """Returns the time by which each member has acknowledged a write that began after `since`."""
@@ -71,7 +69,7 @@ class Trial:
         await machine.service.stop(signal.SIGTERM if self.case.event == "restart" else signal.SIGKILL)
         if self.case.event != "kill":
             self.note(f"start {machine.name}")
-            await machine.start(self.variables)
+            await machine.start()
 
     async def suffer(self) -> tuple[float, float]:
         """Returns when the condition began and ended. All members are started then."""

@@ -169,7 +169,7 @@ pub(super) async fn read<M: WithHeader>(
     let began = Instant::now();
     let (connection, wanted) = if effort.keys > SMALL_KEYS {
         (FairShare::current(), effort.bytes)
-    } else if effort.walks || shared.read_latency.is_slow(began) {
+    } else if effort.walks || shared.reads_may_block(began) {
         (None, MIN_BYTES)
     } else {
         let response = read(&shared.backend.reader, SMALL_BYTES);

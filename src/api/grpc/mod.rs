@@ -94,6 +94,13 @@ struct Shared {
     serving: Stop,
 }
 
+impl Shared {
+    /// Whether even a small read belongs on the blocking pool.
+    fn reads_may_block(&self, now: Instant) -> bool {
+        self.read_latency.is_slow(now) || self.backend.disk.is_sluggish()
+    }
+}
+
 impl Grpc {
     pub fn start(backend: Arc<Backend>, supervisor: &Supervisor) -> Self {
         let (lost, leaderless) = channel::channel(false);

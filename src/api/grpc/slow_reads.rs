@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 /// The average read latency, in nanoseconds, above which reads are assumed to hit the disk.
 const SLOW: u64 = 200_000;
-/// How long reads stay on the blocking pool before inline reads are tried again.
+/// How long reads stay on the blocking pool, at least, before inline reads are tried again.
 const LASTS: Duration = Duration::from_millis(100);
 /// The inverse weight of one read in the moving average, so that one preempted read changes little.
 const WEIGHT: u64 = 16;
@@ -37,7 +37,9 @@ impl ReadLatency {
         let took = nanos(ended.saturating_duration_since(began));
         let average = average - average / WEIGHT + took / WEIGHT;
         if average > SLOW {
-            self.slow_until.store(self.at(ended).saturating_add(nanos(LASTS)), Ordering::Relaxed);
+            // Inline reads then block a worker for a small part of the time, however slow they are.
+            let lasts = nanos(LASTS).max(took.saturating_mul(WEIGHT));
+            self.slow_until.store(self.at(ended).saturating_add(lasts), Ordering::Relaxed);
             // Lower the average latency, so that only several slow reads bring back the pool.
             self.average.store(SLOW / 2, Ordering::Relaxed);
         } else {

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::task::spawn_blocking;
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::task::{block_in_place, spawn_blocking};
 
 use super::better_disk::{DiskFault, transfer_to_better_disk};
 use etcd_base::failpoint::scaled;
@@ -99,6 +100,18 @@ impl DiskWatch {
         }
     }
 
+    /// See [`Latency::is_sluggish`](etcd_storage::wal::Latency::is_sluggish).
+    pub fn is_sluggish(&self) -> bool {
+        self.wal.latency().is_sluggish()
+    }
+
+    /// Runs a read of the state in place. On a sluggish disk, another thread first takes over the
+    /// other tasks of this runtime worker.
+    pub fn read<T>(&self, read: impl FnOnce() -> T) -> T {
+        let has_workers = || Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
+        if self.is_sluggish() && has_workers() { block_in_place(read) } else { read() }
+    }
+
     /// The duration of a current or recent WAL sync, if it exceeds the election timeout.
     pub fn slow(&self) -> Option<Duration> {
         *self.slow.lock()
@@ -118,7 +131,7 @@ impl DiskWatch {
     }
 
     fn fault(&self, election: Duration) -> Option<DiskFault> {
-        let writing = self.wal.latency().at_work();
+        let writing = self.wal.latency().running_sync();
         // A stalled write waits for disk space.
         if writing > election && !self.wal.is_stalled() {
             return Some(DiskFault::Slow(writing));

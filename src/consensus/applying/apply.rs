@@ -22,6 +22,7 @@ use etcd_state::{
     RequestText, StateError,
 };
 use etcd_storage::applied_mark::AppliedMark;
+use etcd_storage::wal::Latency;
 
 /// Maximum number of requests that are applied inline. Above it, the apply thread is faster,
 /// because openraft can append the next entries meanwhile.
@@ -44,6 +45,7 @@ pub(crate) struct Durable {
 pub(crate) struct Apply {
     pub(crate) machine: Machine,
     pub(crate) mark: AppliedMark,
+    pub(crate) wal_latency: Latency,
     pub(crate) shared: Arc<Shared>,
     pub(crate) id: MemberId,
     pub(crate) reader: Reader,
@@ -113,6 +115,9 @@ impl Apply {
 
     /// Whether applying `entries` takes at most about a millisecond; see [`Machine::is_quick`].
     pub(crate) fn is_quick(&self, entries: &[LogEntry]) -> bool {
+        if self.wal_latency.is_sluggish() {
+            return false;
+        }
         let mut bytes = 0;
         let mut requests = 0;
         entries.iter().all(|entry| {

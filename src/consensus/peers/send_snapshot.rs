@@ -178,7 +178,7 @@ impl PeerClient {
                 "cannot send the snapshot: the log entries that follow it are already purged",
             ));
         };
-        let bytes = self.network.reader.sizes().in_use;
+        let bytes = self.network.reader.known_sizes().in_use;
         let is_large = bytes >= scaled(LARGE_STATE);
         let guard = if is_large { Some(self.network.reader.keep().await) } else { None };
         let (reply, taken) = oneshot::channel();

@@ -8,6 +8,10 @@ use parking_lot::Mutex;
 
 /// How long a sync is remembered, since a disk that was slow is likely to be slow again.
 const REMEMBERED: Duration = Duration::from_secs(10);
+/// A task that changes the segment also syncs the old one, the new one and their directory.
+const MAX_SYNCS_PER_TASK: u32 = 4;
+/// fjall locks a keyspace for five syncs in a row, which at this duration is a heartbeat interval.
+const SLUGGISH: Duration = Duration::from_millis(20);
 
 /// The durations of the WAL's writes. Clones share them, and do not keep the WAL open.
 #[derive(Clone, Default)]
@@ -65,9 +69,21 @@ impl Latency {
         task_began.map_or(Duration::ZERO, |since| Instant::now().duration_since(since))
     }
 
+    /// How long the WAL's current task has taken for one sync, at least; zero when idle.
+    pub fn running_sync(&self) -> Duration {
+        let running = self.0.lock().running(Instant::now());
+        running.unwrap_or_default().max(self.at_work() / MAX_SYNCS_PER_TASK)
+    }
+
     /// The newest write-and-fsync of the last ten seconds, or the running one if that is longer.
     pub fn newest_sync(&self) -> Duration {
         self.0.lock().newest_at(Instant::now())
+    }
+
+    /// Whether the disk is so slow that a runtime worker must not use the state database. Even a read
+    /// from memory waits while fjall syncs a manifest, and a few reads would stop the whole member.
+    pub fn is_sluggish(&self) -> bool {
+        self.last_sync().max(self.at_work()) > SLUGGISH
     }
 
     /// The last write-and-fsync that has ended, however long ago.

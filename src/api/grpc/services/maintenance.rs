@@ -1,6 +1,7 @@
 //! The `Maintenance` service: status, alarms, hashes, defragmentation and leadership transfer.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use tokio::task::spawn_blocking;
 use tonic::Status;
@@ -42,7 +43,8 @@ pub(crate) async fn status(
     let backend = &shared.backend;
     let revision = backend.reader.revision();
     let now = backend.node.status().reported_at(revision);
-    let sizes = backend.reader.sizes();
+    let may_block = shared.reads_may_block(Instant::now());
+    let sizes = if may_block { backend.reader.known_sizes() } else { backend.reader.sizes() };
     let level = backend.settings.emulated_version;
     let enabled = is_downgrading(backend.reader.members().cluster_version());
     let target_version = if enabled { level.previous().whole() } else { String::new() };

@@ -50,5 +50,5 @@ pub(in crate::http) async fn describe_request(entry: &mut Entry, request: &mut R
 pub(in crate::http) fn revision_of(backend: &Backend, response: &Response) -> Option<i64> {
     let index =
         response.headers().get("x-etcd-index").filter(|_| response.status().is_success())?;
-    numbering(&backend.reader).revision(index.to_str().ok()?.parse().ok()?)
+    numbering(backend).revision(index.to_str().ok()?.parse().ok()?)
 }

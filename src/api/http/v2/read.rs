@@ -11,9 +11,9 @@ use super::form::Form;
 use super::limits::exceeded;
 use super::path::{Path, is_hidden};
 use super::store::Store;
+use crate::backend::Backend;
 use etcd_net::transport::Refusal;
 use etcd_proto::etcdserverpb::RangeRequest;
-use etcd_state::Reader;
 use etcd_state::v2::{NUMBERING_KEY, Numbering};
 
 /// A listing is built, serialized and dropped recursively, so its depth takes stack.
@@ -22,9 +22,10 @@ const MAX_LISTED_LEVELS: usize = 1000;
 /// The visible nodes by the path of their directory.
 type Children<'a> = HashMap<&'a str, Vec<&'a Stored>>;
 
-pub(super) fn numbering(reader: &Reader) -> Numbering {
+pub(super) fn numbering(backend: &Backend) -> Numbering {
     let request = RangeRequest { key: NUMBERING_KEY.into(), ..RangeRequest::default() };
-    let stored = reader.range(&request).ok().and_then(|mut read| read.kvs.pop());
+    let stored = backend.disk.read(|| backend.reader.range(&request));
+    let stored = stored.ok().and_then(|mut read| read.kvs.pop());
     stored.and_then(|kv| Numbering::decode(kv.value).ok()).unwrap_or_default()
 }
 
@@ -32,7 +33,7 @@ impl Store {
     /// The offset between revisions and v2 indexes. It is read on each request, because a joining
     /// member receives it with a snapshot.
     pub(super) fn numbering(&self) -> Numbering {
-        numbering(&self.backend.reader)
+        numbering(&self.backend)
     }
 }
 

@@ -119,7 +119,8 @@ impl Store {
 
     /// Fails with [`Code::EventsCleared`] if a trim has passed the request's revision meanwhile.
     fn range(&self, request: &RangeRequest) -> Result<RangeResponse, V2Error> {
-        let read = self.backend.reader.range_within(request, max_response_bytes());
+        let Backend { disk, reader, .. } = &*self.backend;
+        let read = disk.read(|| reader.range_within(request, max_response_bytes()));
         let read = read.map_err(|error| match error {
             ReadError::TooLarge(limit) => exceeded(
                 Refusal::ResponseSize,

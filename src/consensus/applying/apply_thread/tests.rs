@@ -47,6 +47,7 @@ fn open() -> Fixture {
     let apply = Apply {
         machine,
         mark: AppliedMark::of(dir.path()),
+        wal_latency: etcd_storage::wal::Latency::default(),
         shared: Arc::new(Shared::new(0, Metrics::new(&registry), limits)),
         id: MemberId(1),
         reader: reader.clone(),

@@ -39,7 +39,7 @@ pub(crate) async fn oldest(
 ) -> Result<(i64, Option<KeyValue>), Status> {
     let backend = &shared.backend;
     caller.admit(backend, reading(queue)).await?;
-    let is_quick = !shared.read_latency.is_slow(Instant::now());
+    let is_quick = !shared.reads_may_block(Instant::now());
     let found = if is_quick && backend.reader.count(queue) <= MAX_INLINE_KEYS {
         read_oldest(&backend.reader, queue, at)
     } else {
