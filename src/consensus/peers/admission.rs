@@ -44,7 +44,7 @@ pub struct PeerIdentity {
     pub credentials: Option<Credentials>,
     /// The source address of connections to peers (feature gate `SetMemberLocalAddr`).
     pub local_address: Option<IpAddr>,
-    /// Timeout of an HTTP/2 ping to a peer. Connecting may take twice as long.
+    /// How long a round trip to a peer may take.
     pub ping_timeout: Duration,
     /// The peer URLs that a joining member fetched from the cluster. Until its log has a
     /// membership, only these peers can report that it was removed.

@@ -12,7 +12,7 @@ use hyper::rt::Executor;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
@@ -38,9 +38,11 @@ pub(super) const CONNECTION_WINDOW: u32 = 256 << 20;
 /// The HTTP/2 window of a stream: large enough for a fast long-distance link, small enough that a
 /// heartbeat queued behind a full window is not late.
 pub(super) const STREAM_WINDOW: u32 = 1 << 20;
-/// Ping timeout of the snapshot connection, in election timeouts. With the defaults, a stream
-/// window drains within it at 2 Mbit/s.
-const BULK_PING_TIMEOUT: u32 = 4;
+/// A handshake, a connection or a route is given up after a silence of this many ping timeouts,
+/// about when etcd closes a connection. Either end may only have been paused, and starting over
+/// costs a starved member more than waiting. A ping also queues behind a snapshot's stream window,
+/// which by default drains in this time at 2 Mbit/s.
+pub(super) const PING_TIMEOUTS_TO_GIVE_UP: u32 = 4;
 
 pub(super) struct Connector {
     /// The peer URLs for the next connection attempt.
@@ -89,6 +91,10 @@ impl Connector {
             #[cfg(test)]
             dialer: identity.dialer.clone(),
         }
+    }
+
+    fn silence_limit(&self) -> Duration {
+        PING_TIMEOUTS_TO_GIVE_UP * self.ping_timeout
     }
 
     pub(super) fn set_urls(&self, urls: &[String]) {
@@ -171,33 +177,23 @@ impl Connector {
             let closed = || io::Error::other("the connection was closed");
             ready(connection.take().map(TokioIo::new).ok_or_else(closed))
         });
-        let channel = self.endpoint(self.ping_timeout).connect_with_connector_lazy(once);
+        let channel = self.endpoint().connect_with_connector_lazy(once);
         let mut client = RaftClient::with_interceptor(channel, headers);
-        let response = timeout(self.ping_timeout, client.probe(ProbeQuestion {})).await;
+        let response = timeout(self.silence_limit(), client.probe(ProbeQuestion {})).await;
         response.map_err(|_| Status::deadline_exceeded("there is no response"))?.map(drop)
     }
 
     /// A channel that connects at its first call and reconnects after every loss.
     pub(super) fn channel(self: &Arc<Self>) -> Channel {
-        self.channel_with(self.ping_timeout)
-    }
-
-    /// A channel for snapshots, with a longer ping timeout: on a slow link a ping queues behind a
-    /// whole window of chunks.
-    pub(super) fn bulk_channel(self: &Arc<Self>) -> Channel {
-        self.channel_with(BULK_PING_TIMEOUT * self.ping_timeout)
-    }
-
-    fn channel_with(self: &Arc<Self>, keepalive_timeout: Duration) -> Channel {
         let connector = Arc::clone(self);
         let service = service_fn(move |_: Uri| {
             let connected = Arc::clone(&connector).connect_in_task();
             async move { connected.await.map(TokioIo::new) }
         });
-        self.endpoint(keepalive_timeout).connect_with_connector_lazy(service)
+        self.endpoint().connect_with_connector_lazy(service)
     }
 
-    fn endpoint(&self, keepalive_timeout: Duration) -> Endpoint {
+    fn endpoint(&self) -> Endpoint {
         // HTTP/2 pings detect a peer that has vanished without closing the connection.
         Channel::builder(Uri::from_static("http://peer"))
             .executor(JoinedExecutor::default())
@@ -206,7 +202,7 @@ impl Connector {
             // h2 counts late responses to cancelled calls, over the connection's whole life.
             .http2_max_local_error_reset_streams(None)
             .http2_keep_alive_interval(self.ping_timeout)
-            .keep_alive_timeout(keepalive_timeout)
+            .keep_alive_timeout(self.silence_limit())
             .keep_alive_while_idle(true)
     }
 
@@ -230,15 +226,14 @@ impl Connector {
             return Ok(tunnel);
         }
         let mut dialled = pin!(self.dial_any());
-        let made = tokio::select! {
-            biased;
-            made = &mut dialled => made,
-            // A firewall that drops packets makes the dial hang, so try the tunnel after half the
-            // timeout.
-            () = sleep(self.ping_timeout / 2) => match self.enter_tunnel("no response yet").await {
-                Some(tunnel) => return Ok(tunnel),
-                None => dialled.await,
-            },
+        // A silent name server or firewall makes the dial hang, and a tunnel may arrive meanwhile.
+        let made = loop {
+            if let Ok(made) = timeout(self.ping_timeout / 2, &mut dialled).await {
+                break made;
+            }
+            if let Some(tunnel) = self.enter_tunnel("no response yet").await {
+                return Ok(tunnel);
+            }
         };
         let reason = match made {
             Ok(connection) => return Ok(self.connected(connection)),
@@ -307,8 +302,7 @@ impl Connector {
         }
         look_up(url).await.map_err(|error| error.to_string())?;
         let dialled = dial_with(url, self.credentials.as_ref(), self.local_address);
-        // Double the ping timeout: TCP and TLS 1.2 take three round trips, a ping only one.
-        let limit = 2 * self.ping_timeout;
+        let limit = self.silence_limit();
         match timeout(limit, dialled).await {
             Ok(Ok(connection)) => Ok(self.http1_warning.watch(connection, url)),
             Ok(Err(error)) => {

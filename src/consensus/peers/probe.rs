@@ -12,7 +12,7 @@ use tonic::Status;
 
 use super::admission::{is_from_recipient, is_wrong_peer};
 use super::connections::{Links, PeerChannel};
-use super::connector::Connector;
+use super::connector::{Connector, PING_TIMEOUTS_TO_GIVE_UP};
 use super::network::Network;
 use super::wire;
 use crate::raft::types::TypeConfig;
@@ -128,7 +128,7 @@ impl Network {
     async fn probe_peer(&self, id: MemberId, channel: PeerChannel) -> bool {
         let began = Instant::now();
         let mut client = RaftClient::new(channel);
-        let limit = self.links.identity().ping_timeout;
+        let limit = PING_TIMEOUTS_TO_GIVE_UP * self.links.identity().ping_timeout;
         match timeout(limit, client.probe(ProbeQuestion {})).await {
             Ok(Ok(_)) => {
                 self.links.metrics().round_trip_took(id, Instant::now() - began);

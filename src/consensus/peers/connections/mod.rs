@@ -264,7 +264,7 @@ impl Links {
 
     /// A new channel to a member for one snapshot, which then does not delay heartbeats.
     pub(crate) fn bulk(&self, id: u64) -> Option<PeerChannel> {
-        let channel = self.connector(MemberId(id))?.bulk_channel();
+        let channel = self.connector(MemberId(id))?.channel();
         Some(InterceptedService::new(channel, self.headers(id)))
     }
 }
