@@ -64,12 +64,13 @@ const THREE: &str = "revision 61 compacted at -1, 60 keys with hash 1006109146; 
                      enabled: false";
 
 /// Each archive under [`STORES`], with the expected contents of its data directories.
-const NOTES: [(&str, &str); 7] = [
+const NOTES: [(&str, &str); 8] = [
     ("0e19d5d/killed.tgz", ONE),
     ("0e19d5d/stopped.tgz", ONE),
     ("0e19d5d/three.tgz", THREE),
     ("e9a5c84/member-alone.tgz", ONE),
     ("e9a5c84/restored.tgz", ONE),
+    ("format-1-checksums/stopped.tgz", ONE),
     (ENCRYPTED, ONE),
     (WITH_HISTORY, THREE),
 ];
