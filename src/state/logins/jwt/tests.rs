@@ -148,13 +148,13 @@ fn keys_that_do_not_fit_are_refused_with_file_expectation_and_finding() {
 }
 
 #[test]
-fn the_fault_is_told_while_a_reload_waits_for_the_files() {
+fn the_fault_is_reported_while_a_reload_waits_for_the_files() {
     let dir = TempDir::new().unwrap();
     let keys = open(&options(dir.path()).remove(0)).unwrap();
-    let asking = Arc::clone(&keys);
-    let (told, fault) = std::sync::mpsc::channel();
+    let shared = Arc::clone(&keys);
+    let (sender, fault) = std::sync::mpsc::channel();
     let _reloading = keys.stamp.lock();
-    std::thread::spawn(move || told.send(asking.fault()));
+    std::thread::spawn(move || sender.send(shared.fault()));
     assert_eq!(fault.recv_timeout(Duration::from_secs(30)), Ok(None));
 }
 
