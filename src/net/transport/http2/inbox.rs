@@ -118,9 +118,6 @@ impl Queue {
         }
         if has_news {
             self.reader.wake_by_ref();
-        } else {
-            // h2 sends no WINDOW_UPDATE by itself after SETTINGS have shrunk the stream's window.
-            self.open_window(0);
         }
     }
 

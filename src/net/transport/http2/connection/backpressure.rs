@@ -25,8 +25,6 @@ pub(super) struct Backpressure {
     wide: u32,
     /// The stream window in the last SETTINGS frame.
     current: u32,
-    /// Whether a smaller window was sent, and is not known to be acknowledged.
-    is_shrinking: bool,
     pause: Option<Pin<Box<Sleep>>>,
 }
 
@@ -37,12 +35,10 @@ impl Backpressure {
     }
 
     pub(super) fn new(wide: u32) -> Self {
-        Self { wide, current: Self::first_window(wide), is_shrinking: false, pause: None }
+        Self { wide, current: Self::first_window(wide), pause: None }
     }
 
-    /// The stream window to send, if any, while `streams` request bodies arrive. A smaller one is
-    /// sent twice: h2 accepts new SETTINGS only once the previous ones are acknowledged, and has no
-    /// other way of reporting that.
+    /// The stream window to send, if any, while `streams` request bodies arrive.
     pub(super) fn window(&self, account: &Account, streams: usize) -> Option<u32> {
         let shrunk = account.max_unread() / SHRUNK_DIVISOR;
         let max_unread = if self.current < self.wide { shrunk / 2 } else { shrunk };
@@ -55,13 +51,12 @@ impl Backpressure {
         };
         let each = (sum / streams.next_power_of_two()).max(MIN_WINDOW);
         let size = u32::try_from(each).unwrap_or(u32::MAX).min(self.wide);
-        (self.is_shrinking || size != self.current).then_some(size)
+        (size != self.current).then_some(size)
     }
 
-    /// Records that h2 has accepted `size`. Returns whether a smaller one has taken effect before.
-    pub(super) fn window_sent(&mut self, size: u32) -> bool {
-        let shrinks = size < std::mem::replace(&mut self.current, size);
-        std::mem::replace(&mut self.is_shrinking, shrinks)
+    /// Records that h2 has accepted `size`.
+    pub(super) fn window_sent(&mut self, size: u32) {
+        self.current = size;
     }
 
     /// Whether reading is paused. The task is woken when a request is admitted or the time is up.

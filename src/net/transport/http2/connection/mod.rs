@@ -48,6 +48,8 @@ mod refused_streams;
 const MAX_STREAMS: u32 = 32_768;
 /// How many frames are read from a client that does not read its responses.
 const MAX_BACKLOG: usize = 2048;
+/// How many streams that the server has reset are kept, to ignore the frames still under way.
+const REMEMBERED_RESETS: usize = 50;
 
 /// A client's socket, wrapped in the adapters that its incoming bytes pass before h2 parses them.
 type Reads = Observed<AnyAuthority<Prefixed<Stream>>, LastRead>;
@@ -178,10 +180,7 @@ impl Http2Connection {
         if self.protocol.set_initial_window_size(size).is_err() {
             return false;
         }
-        if self.backpressure.window_sent(size) {
-            // Reinsert the fillers, so that each is polled again and reopens its stream's window.
-            self.fillers = std::mem::take(&mut self.fillers).into_iter().collect();
-        }
+        self.backpressure.window_sent(size);
         true
     }
 
@@ -239,6 +238,8 @@ fn builder(limits: &Limits) -> h2::server::Builder {
         .max_header_list_size(limits.max_headers)
         // `inbox` replaces h2's limit on small DATA frames.
         .data_frame_budget(usize::MAX)
+        // By default h2 would remember two reset streams for each that a client may open.
+        .max_concurrent_reset_streams(REMEMBERED_RESETS)
         // Disable h2's two stream reset limits; `pacing` and `rapid_reset` replace them.
         .max_pending_accept_reset_streams(usize::MAX)
         .max_local_error_reset_streams(None);
