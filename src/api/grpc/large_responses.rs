@@ -14,8 +14,9 @@ use tonic::Status;
 use super::CALL_BYTES;
 use super::call::WaitingCaller;
 use super::framing::body::Encoded;
+use super::framing::chunks::{Chunks, KVS};
 use super::framing::frame;
-use super::framing::stream::prefix;
+use super::framing::outbound::Outbound;
 use crate::backend::Backend;
 use crate::{errors, header};
 use etcd_base::memory::{free_bytes, shares};
@@ -48,9 +49,6 @@ const TWICE: usize = 2;
 const STEP: usize = 4;
 /// The largest message that grpc-go can receive.
 const MAX_RESPONSE_BYTES: usize = i32::MAX as usize;
-
-/// The number of the field `RangeResponse.kvs`.
-const KVS: u32 = 2;
 
 /// The size up to which this member builds any response, whatever else it holds.
 pub(super) fn guaranteed_response_bytes() -> usize {
@@ -92,12 +90,8 @@ pub(super) trait WithHeader: Sized + Send + 'static {
     /// Encodes the response with its gRPC length prefix.
     fn write(self, out: &mut BytesMut) -> Result<(), Status>;
 
-    /// Like [`Self::write`], for a large response, which need not be in one buffer.
-    fn into_chunks(self) -> Result<Vec<Bytes>, Status> {
-        let mut out = BytesMut::new();
-        self.write(&mut out)?;
-        Ok(vec![out.freeze()])
-    }
+    /// Like [`Self::write`], for a large response, which is encoded only as it is sent.
+    fn into_chunks(self) -> Result<Chunks, Status>;
 }
 
 impl WithHeader for RangeResult {
@@ -105,13 +99,13 @@ impl WithHeader for RangeResult {
         self.response.header = header::complete(backend, self.response.header.take());
     }
 
-    /// Encodes a range response, freeing each pair once encoded so that it is not in memory twice.
     /// This relies on two facts: concatenated protobuf messages merge, and a stored record is an
     /// encoded `KeyValue`.
     fn write(mut self, out: &mut BytesMut) -> Result<(), Status> {
         let stored: usize = self.records.iter().map(|record| bytes::encoded_len(KVS, record)).sum();
         let encoded = self.encoded.into_chunks();
-        frame::begin(self.response.encoded_len() + stored + length(&encoded), out)?;
+        let keys: usize = encoded.iter().map(Bytes::len).sum();
+        frame::begin(self.response.encoded_len() + stored + keys, out)?;
         let kvs = std::mem::take(&mut self.response.kvs);
         let header = self.response.header.take();
         frame::append(&RangeResponse { header, ..RangeResponse::default() }, out)?;
@@ -125,26 +119,9 @@ impl WithHeader for RangeResult {
         frame::append(&self.response, out)
     }
 
-    fn into_chunks(self) -> Result<Vec<Bytes>, Status> {
-        let mut out = BytesMut::new();
-        if !self.response.kvs.is_empty() {
-            self.write(&mut out)?;
-            return Ok(vec![out.freeze()]);
-        }
-        let Self { mut response, records, mut encoded } = self;
-        records.into_iter().for_each(|record| encoded.push_record(record));
-        let mut chunks = encoded.into_chunks();
-        out.extend_from_slice(&prefix(response.encoded_len() + length(&chunks))?);
-        let header = response.header.take();
-        frame::append(&RangeResponse { header, ..RangeResponse::default() }, &mut out)?;
-        chunks.insert(0, out.freeze());
-        chunks.extend(Some(Bytes::from(response.encode_to_vec())).filter(|end| !end.is_empty()));
-        Ok(chunks)
+    fn into_chunks(self) -> Result<Chunks, Status> {
+        Chunks::of(|chunks| chunks.push_range(self))
     }
-}
-
-fn length(chunks: &[Bytes]) -> usize {
-    chunks.iter().map(Bytes::len).sum()
 }
 
 impl WithHeader for TxnResponse {
@@ -154,6 +131,10 @@ impl WithHeader for TxnResponse {
 
     fn write(self, out: &mut BytesMut) -> Result<(), Status> {
         frame::write(&self, out)
+    }
+
+    fn into_chunks(self) -> Result<Chunks, Status> {
+        Chunks::of(|chunks| chunks.push_txn(self))
     }
 }
 
@@ -182,7 +163,7 @@ pub(super) async fn read<M: WithHeader>(
                 return Ok(Encoded::Small(response));
             }
             match caller.account.try_reserve(Purpose::response(response.len()), response.len()) {
-                Ok(reserved) => return Ok(Encoded::reserved([response], reserved)),
+                Ok(reserved) => return Ok(Encoded::reserved(response, reserved)),
                 // The response is dropped and read again, so that it takes no memory while it waits.
                 Err(_) => (None, (TWICE * response.len()).min(SMALL_BYTES)),
             }
@@ -240,7 +221,7 @@ async fn read_blocking<M: WithHeader>(
         let (made, reserved) =
             run_within_budget(&caller.account, connection.clone(), bytes, build).await?;
         match made? {
-            Some(response) => return Ok(Encoded::reserved(response, reserved)),
+            Some(chunks) => return Ok(Encoded::Reserved(Box::new(Outbound::of(chunks, reserved)))),
             None => wanted = wanted.saturating_mul(STEP).max(SMALL_BYTES),
         }
     }

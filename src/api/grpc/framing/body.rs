@@ -53,8 +53,8 @@ pub enum Encoded {
 }
 
 impl Encoded {
-    pub(crate) fn reserved(buffers: impl IntoIterator<Item = Bytes>, memory: Reservation) -> Self {
-        Self::Reserved(Box::new(Outbound::new(buffers, memory)))
+    pub(crate) fn reserved(response: Bytes, memory: Reservation) -> Self {
+        Self::Reserved(Box::new(Outbound::new(response, memory)))
     }
 
     /// Calls `read` with the start of the response, which includes its header.

@@ -161,7 +161,7 @@ where
                 break;
             }
         }
-        self.out = held.map(|held| Outbound::new([out.freeze()], held));
+        self.out = held.map(|held| Outbound::new(out.freeze(), held));
     }
 
     /// Reserves memory for a message once its rate limits allow it. Only the first message of a

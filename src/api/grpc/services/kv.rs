@@ -15,6 +15,7 @@ use crate::backend::Backend;
 use crate::grpc::Shared;
 use crate::grpc::call::WaitingCaller;
 use crate::grpc::framing::body::Encoded;
+use crate::grpc::framing::chunks::Chunks;
 use crate::grpc::framing::frame;
 use crate::grpc::framing::stream::Yield;
 use crate::grpc::identity::CallCredentials;
@@ -216,6 +217,15 @@ impl WithHeader for Written {
             Response::Put(put) => frame::write(put, out),
             Response::DeleteRange(delete) => frame::write(delete, out),
             Response::Txn(txn) => frame::write(txn, out),
+            _ => Err(mismatch()),
+        }
+    }
+
+    fn into_chunks(self) -> Result<Chunks, Status> {
+        match self.response {
+            Response::Put(put) => Chunks::of(|chunks| chunks.push_fields(&put)),
+            Response::DeleteRange(delete) => Chunks::of(|chunks| chunks.push_deletion(delete)),
+            Response::Txn(txn) => txn.into_chunks(),
             _ => Err(mismatch()),
         }
     }

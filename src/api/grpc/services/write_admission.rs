@@ -35,7 +35,7 @@ pub(super) async fn admit(caller: &WaitingCaller, op: &Op) -> Result<Option<Rese
 pub(super) fn hold(response: Bytes, revision: i64, reserved: Option<Reservation>) -> Encoded {
     let needed = || response.len().min(Purpose::SmallResponse.limits().connection);
     match reserved.filter(|reserved| 2 * reserved.bytes() >= needed()) {
-        Some(reserved) => Encoded::reserved([response], reserved),
+        Some(reserved) => Encoded::reserved(response, reserved),
         None => Encoded::Applied(response, revision),
     }
 }

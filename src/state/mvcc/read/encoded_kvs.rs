@@ -52,24 +52,6 @@ impl EncodedKvs {
         self.open.len() - before
     }
 
-    /// Appends a stored record, which is an encoded `KeyValue`. A large one is not copied.
-    pub fn push_record(&mut self, record: Bytes) {
-        self.make_room(MAX_FIELD_BYTES);
-        self.put(KVS, record.len() as u64);
-        if record.len() >= CHUNK_BYTES {
-            self.seal(0);
-            self.full.push(record);
-            return;
-        }
-        let room = CHUNK_BYTES.saturating_sub(self.open.len());
-        let (here, rest) = record.split_at(room.min(record.len()));
-        self.open.extend_from_slice(here);
-        if !rest.is_empty() {
-            self.seal(CHUNK_BYTES);
-            self.open.extend_from_slice(rest);
-        }
-    }
-
     /// The encoded bytes in order.
     pub fn into_chunks(mut self) -> Vec<Bytes> {
         self.seal(0);
@@ -114,7 +96,7 @@ mod tests {
     use etcd_proto::mvccpb::KeyValue;
 
     #[test]
-    fn keys_and_records_of_any_size_are_encoded_as_prost_does() {
+    fn keys_of_any_size_are_encoded_as_prost_does() {
         let numbers = [0, 1, 127, 128, 1 << 35, i64::MAX, -1];
         let sizes = [0, 1, 127, 128, 40_000, CHUNK_BYTES - 12, CHUNK_BYTES, 3 * CHUNK_BYTES];
         let mut encoded = EncodedKvs::default();
@@ -130,11 +112,7 @@ mod tests {
             let value = Bytes::new();
             let kv = KeyValue { key, create_revision, mod_revision, version, value, lease };
             assert_eq!(added, prost::encoding::message::encoded_len(2, &kv));
-            kvs.push(kv.clone());
-            if step % 3 != 0 {
-                encoded.push_record(kv.encode_to_vec().into());
-                kvs.push(kv);
-            }
+            kvs.push(kv);
         }
         let expected = RangeResponse { kvs, ..RangeResponse::default() }.encode_to_vec();
         assert!(encoded.into_chunks().concat() == expected);

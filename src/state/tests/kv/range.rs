@@ -9,6 +9,7 @@ use crate::tests::support::{Store, all, get, keys, pairs, range, updates};
 use etcd_base::types::revision::Revision;
 use etcd_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use etcd_proto::etcdserverpb::{RangeRequest, RangeResponse};
+use etcd_proto::mvccpb::KeyValue;
 
 /// Five keys whose orders by version, creation, change and value all differ.
 fn store() -> Store {
@@ -34,8 +35,8 @@ fn old_store() -> (Store, i64) {
 
 /// The response that a client gets for a result.
 fn decoded(result: RangeResult) -> RangeResponse {
-    let RangeResult { mut response, records, mut encoded } = result;
-    records.into_iter().for_each(|record| encoded.push_record(record));
+    let RangeResult { mut response, records, encoded } = result;
+    response.kvs.extend(records.into_iter().map(|record| KeyValue::decode(record).unwrap()));
     response.merge(&encoded.into_chunks().concat()[..]).unwrap();
     response
 }
@@ -154,7 +155,7 @@ fn keys_only_leaves_out_the_value_and_nothing_else() {
     store.put("j", "a");
     let only = |revision| RangeRequest { keys_only: true, revision, ..all() };
     let old = store.reader.range(&only(2)).unwrap().kvs.pop().unwrap();
-    assert_eq!(old, etcd_proto::mvccpb::KeyValue { value: "".into(), ..full });
+    assert_eq!(old, KeyValue { value: "".into(), ..full });
     let by_value = RangeRequest { sort_target: SortTarget::Value as i32, ..only(0) };
     let found = store.reader.range(&by_value).unwrap().kvs;
     assert_eq!(pairs(&found), [("j".into(), "".into()), ("k".into(), "".into())]);
