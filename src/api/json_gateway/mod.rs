@@ -172,6 +172,8 @@ impl Gateway {
                 // The EOF of a client that has given up meanwhile shows only after its body.
                 let _disconnect = departure.map(Departure::heed);
                 tokio::time::sleep(Duration::from_millis(1)).await;
+                // On a busy machine that time can pass before the connection is polled at all.
+                tokio::task::yield_now().await;
             }
             (Body::from(message), Some(memory))
         };
