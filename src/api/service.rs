@@ -24,7 +24,7 @@ use etcd_net::transport::{Account, Charge, Full, Refusal, RequestBody};
 /// The memory charged to a connection for each HTTP request: the size of the largest response,
 /// `/metrics`.
 const HTTP_BYTES: usize = 256 << 10;
-/// The same for a request of the JSON gateway, which accounts for its messages itself.
+/// The same for a health check, and for a request of the JSON gateway, which accounts for its messages itself.
 const JSON_CALL_BYTES: usize = 8 << 10;
 
 /// How long an HTTP request body may stall. Longer than the JSON gateway's own timeout, whose error
@@ -98,8 +98,9 @@ impl<G: GrpcHandler> tower::Service<Request<RequestBody>> for Service<G> {
         }
         let account = request.extensions().get::<Account>();
         let kind = json_gateway::rpc(request.uri().path()).map(Method::kind);
-        let bytes = if kind.is_some() { JSON_CALL_BYTES } else { HTTP_BYTES };
-        let charge = match account.map(|account| account.charge(bytes)).transpose() {
+        let is_probe = matches!(request.uri().path(), "/health" | "/livez" | "/readyz");
+        let bytes = if kind.is_some() || is_probe { JSON_CALL_BYTES } else { HTTP_BYTES };
+        let charge = match account.map(|account| account.charge_call(bytes)).transpose() {
             Ok(charge) => charge,
             Err(full) => {
                 Refusal::Memory.report(&full);
@@ -147,7 +148,7 @@ pub enum ResponseFuture {
     /// A gRPC call, or a streaming call through the JSON gateway.
     Grpc(BoxFuture<'static, Response<Body>>),
     Http(Pin<Box<Oneshot<Router, Request<axum::body::Body>>>>, Option<Charge>),
-    /// The request was not served: the connection holds too much memory.
+    /// The request was not served: the memory for clients is full.
     Refused(Full),
 }
 

@@ -86,11 +86,9 @@ mod tests {
     use http_body_util::BodyExt;
 
     use super::*;
-    use etcd_net::transport::{Memory, MemoryLimits};
 
     async fn chunks(frames: &'static [&'static str], max_bytes: usize) -> Vec<Bytes> {
-        let limits = MemoryLimits { connection: max_bytes, ..MemoryLimits::default() };
-        let account = Memory::new(limits).account();
+        let account = Account::with_room(max_bytes);
         let frames = futures::stream::iter(frames.iter().map(|text| std::io::Result::Ok(*text)));
         let mut body = WholeLines::new(Body::from_stream(frames), account.clone());
         let mut chunks = Vec::new();

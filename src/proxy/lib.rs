@@ -92,6 +92,7 @@ pub fn start(
     memory::register_metrics(&registry);
     let upstream = Arc::new(Upstream::new(settings.cluster.clone())?);
     let serving = serving(settings, &listening, &registry, supervisor)?;
+    serving.memory.follow(supervisor, &registry, || ());
     let services = Services(Arc::new(shared(settings, &upstream, &registry, supervisor)));
     let forwarder = settings.forwards_http.then(|| HttpForwarder {
         upstream: Arc::clone(&upstream),

@@ -16,9 +16,9 @@ use super::services::Shared;
 use super::upstream::STREAM_WINDOW;
 use etcd_api::grpc::CALL_BYTES;
 use etcd_base::types::method::Method;
-use etcd_net::transport::{Charge, MemoryLimits};
+use etcd_net::transport::Charge;
 
-/// A response above this size leaves a sixteenth of the account to further calls.
+/// A response above this size leaves a little of the connection's part to further calls.
 const SMALL_BYTES: usize = 128 << 10;
 /// The memory of a response that is forwarded as it arrives: its window and its first chunk.
 const FORWARDED_BYTES: usize = STREAM_WINDOW as usize + (32 << 10);
@@ -27,13 +27,13 @@ const MIN_PAUSE: Duration = Duration::from_millis(5);
 const MAX_PAUSE: Duration = Duration::from_millis(500);
 
 /// The largest reservation that a read waits for; it must fit in a connection's account.
-fn max_awaited_bytes() -> usize {
-    MemoryLimits::default().connection / 2
+fn max_awaited_bytes(charge: &Charge) -> usize {
+    charge.pool_size() / 4
 }
 
 /// Grows a call's charge to cover a response. Returns `false` if the account has no room.
 pub(super) fn reserve(charge: &mut Charge, bytes: usize) -> bool {
-    let headroom = if bytes > SMALL_BYTES { MemoryLimits::default().connection / 16 } else { 0 };
+    let headroom = if bytes > SMALL_BYTES { charge.pool_size() / 32 } else { 0 };
     bytes <= charge.bytes()
         || (charge.resize(bytes + headroom).is_ok() && charge.resize(bytes).is_ok())
 }
@@ -48,7 +48,7 @@ pub(super) async fn call(
 ) -> Result<Response<Body>, Status> {
     let is_buffered = shared.namespace.rewrites_responses(method);
     let held = if is_buffered { usize::MAX } else { FORWARDED_BYTES };
-    let max_bytes = held.min(max_awaited_bytes());
+    let max_bytes = held.min(max_awaited_bytes(charge));
     loop {
         let client = shared.upstream.client();
         let response = shared.acknowledged.read(&client, method, metadata, message).await?;
@@ -82,7 +82,7 @@ pub(super) async fn admit(
     response: Bytes,
     charge: &mut Charge,
 ) -> Option<Bytes> {
-    let bytes = response.len().min(max_awaited_bytes());
+    let bytes = response.len().min(max_awaited_bytes(charge));
     let may_read = matches!(method, Method::Range | Method::Txn);
     if !may_read || reserve(charge, bytes) || key_if_read_only(method, message).is_none() {
         return Some(response);

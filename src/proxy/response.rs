@@ -39,8 +39,7 @@ fn broken(error: &Status) -> Status {
 fn memory_full(full: Full) -> Status {
     Refusal::Memory.report(&full);
     Status::resource_exhausted(format!(
-        "the cluster has responded, but the proxy dropped the response: {full}; send fewer \
-         concurrent requests, and make sure that the client reads its responses promptly"
+        "the cluster has responded, but the proxy dropped the response: {full}"
     ))
 }
 
@@ -285,10 +284,10 @@ mod tests {
 
     #[test]
     fn a_stream_waits_while_what_was_not_written_fills_the_account() {
-        let account = Memory::default().account();
-        let limits = Purpose::Stream.limits();
-        let _taken = [limits.granted, limits.connection - 900]
-            .map(|bytes| account.try_reserve(Purpose::Stream, bytes).unwrap());
+        let account = Memory::of_size(64 << 20).account();
+        let _granted = account.try_reserve(Purpose::Stream, 256 << 10).unwrap();
+        let mut taken = account.try_reserve(Purpose::Stream, usize::MAX).unwrap();
+        taken.shrink(taken.bytes() - 900);
         let messages = futures::stream::iter((0..10).map(|number| Ok(vec![number; 100].into())));
         let mut body = stream(messages, account, ()).into_body();
         let mut next =

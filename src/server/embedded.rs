@@ -37,7 +37,7 @@ impl Embedded {
                  the host process"
             );
         }
-        memory::configure(loaded.config.member.memory_limit, Role::Member);
+        memory::configure(loaded.config.member.memory_limit, Role::Embedded);
         let supervisor = Supervisor::with_stall_monitor().map_err(ServerError::Runtime)?;
         let notifier = Arc::new(Notifier::default());
         let started = tokio::select! {

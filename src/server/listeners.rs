@@ -58,7 +58,7 @@ pub(super) struct Listeners {
     credentials: Option<Credentials>,
     peer_credentials: Option<Credentials>,
     counters: Metrics,
-    /// The memory budget shared by all client and metrics connections.
+    /// The memory pool shared by all client and metrics connections.
     memory: Memory,
     /// All listeners share the connection pool of these limits.
     limits: Limits,
@@ -212,6 +212,10 @@ impl Listeners {
         self.credentials.iter().chain(&self.peer_credentials).cloned().collect()
     }
 
+    pub(super) fn memory(&self) -> &Memory {
+        &self.memory
+    }
+
     pub(super) fn counters(&self) -> &Metrics {
         &self.counters
     }
@@ -233,7 +237,6 @@ impl Listeners {
             limits: Limits {
                 drain: Duration::ZERO,
                 max_concurrent_streams: u32::MAX,
-                stream_window: Limits::MAX_STREAM_WINDOW,
                 ..self.limits.with_reserve()
             },
             memory: Memory::for_peers(),

@@ -89,6 +89,8 @@ pub(super) async fn start(
     let is_filled = served_before && is_filled(identity, &data_dir, &machine, &reader);
     let logged = recovered.last.as_ref().map_or(0, |last| last.index + 1);
     let damage = reader.damage();
+    let cached = reader.clone();
+    bound.memory().follow(supervisor, &registry, move || cached.release_cached_records());
     reporter.set_phase(Phase::Working("starting Raft"));
     let node = Node::start(consensus::Parts {
         identity: peer_identity(config, &entry, bound.peer_credentials().cloned()),

@@ -235,7 +235,7 @@ impl WatcherTable {
             revision,
             subs,
             header: self.dispatched,
-            fills_fragments: self.transferring.len() < shares().clients.streams / FRAGMENT_BYTES,
+            fills_fragments: self.transferring.len() < shares().watch_fragments / FRAGMENT_BYTES,
         };
         watcher.next = revision;
         if entry.send_queue.offer(Item::Large(Box::new(large))) {

@@ -163,7 +163,7 @@ pub(super) struct Totals {
 
 impl Totals {
     pub(super) fn new(events: IntGauge) -> Self {
-        let max_bytes = shares().clients.queued_events;
+        let max_bytes = shares().queued_events;
         Self { bytes: AtomicUsize::new(0), max_bytes, is_delayed: AtomicBool::new(false), events }
     }
 

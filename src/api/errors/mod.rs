@@ -274,7 +274,8 @@ pub(crate) fn response_too_large(limit: usize) -> Status {
 pub(crate) fn response_exceeds_memory(limit: usize) -> Status {
     let status = Status::resource_exhausted(format!(
         "etcdserver: the request needs more than the {limit} bytes that this member's memory \
-         allows; request fewer keys at a time, or give the member more memory (see --memory-limit)"
+         allows beside its key index, watchers and connections; request fewer keys at a time, or \
+         give the member more memory (see --memory-limit)"
     ));
     refused(Refusal::ResponseSize, status)
 }
@@ -293,12 +294,9 @@ pub(crate) fn applied_without_response(revision: i64, reason: &Status) -> Status
     Status::new(reason.code(), text)
 }
 
-/// A connection's memory limit is reached; docs/reference/client-limits.md lists the limits.
+/// The memory for clients is full; docs/reference/client-limits.md has the rules.
 pub fn memory_full(full: Full) -> Status {
-    let status = Status::resource_exhausted(format!(
-        "etcdserver: {full}; send less at once and read the responses"
-    ));
-    refused(Refusal::Memory, status)
+    refused(Refusal::Memory, Status::resource_exhausted(format!("etcdserver: {full}")))
 }
 
 /// A request was refused before it was executed. etcd's clients retry only after this code, and only

@@ -19,7 +19,6 @@ use super::framing::frame;
 use super::framing::outbound::Outbound;
 use crate::backend::Backend;
 use crate::{errors, header};
-use etcd_base::memory::{free_bytes, shares};
 use etcd_base::tasks::FairShare;
 use etcd_base::types::range::KeyRange;
 use etcd_net::transport::{Account, Purpose, Reservation};
@@ -43,25 +42,10 @@ const KEYS_ONLY_BYTES: u64 = 96;
 /// The smallest size for which a read on the blocking pool reserves memory.
 const MIN_BYTES: usize = 128 << 10;
 
-/// While a response is built, both its values and their encoding are in memory.
-const TWICE: usize = 2;
 /// The factor by which a response's memory reservation grows after it proved too small.
 const STEP: usize = 4;
 /// The largest message that grpc-go can receive.
-const MAX_RESPONSE_BYTES: usize = i32::MAX as usize;
-
-/// The size up to which this member builds any response, whatever else it holds.
-pub(super) fn guaranteed_response_bytes() -> usize {
-    MAX_RESPONSE_BYTES.min(shares().clients.largest_response / TWICE)
-}
-
-/// The size of the largest response that a read may build now, if it runs alone. The read also fills
-/// the value cache.
-fn max_response_bytes() -> usize {
-    let free = usize::try_from(free_bytes()).unwrap_or(usize::MAX);
-    let bytes = free.saturating_sub(shares().value_cache) / TWICE;
-    bytes.clamp(guaranteed_response_bytes(), MAX_RESPONSE_BYTES)
-}
+pub(super) const MAX_RESPONSE_BYTES: usize = i32::MAX as usize;
 
 /// The error for a response above `limit` bytes.
 pub(super) fn too_large(limit: usize) -> Status {
@@ -165,21 +149,20 @@ pub(super) async fn read<M: WithHeader>(
             match caller.account.try_reserve(Purpose::response(response.len()), response.len()) {
                 Ok(reserved) => return Ok(Encoded::reserved(response, reserved)),
                 // The response is dropped and read again, so that it takes no memory while it waits.
-                Err(_) => (None, (TWICE * response.len()).min(SMALL_BYTES)),
+                Err(_) => (None, (2 * response.len()).min(SMALL_BYTES)),
             }
         }
     };
     read_blocking(caller, connection, wanted.max(MIN_BYTES), Arc::new(read)).await
 }
 
-/// Like [`read`], for the response of a write that exceeds [`SMALL_BYTES`]. It takes no turns,
-/// since compactions wait for it. It never waits for the budget of small responses, a part of which
-/// the write may hold.
+/// Like [`read`], for the response of a write that was not read while it was applied. It takes no turns,
+/// since compactions wait for it.
 pub(super) async fn read_large<M: WithHeader>(
     caller: &WaitingCaller,
     read: impl Fn(&Reader, usize) -> Result<M, ReadError> + Send + Sync + 'static,
 ) -> Result<Encoded, Status> {
-    read_blocking(caller, None, SMALL_BYTES + 1, Arc::new(read)).await
+    read_blocking(caller, None, SMALL_BYTES, Arc::new(read)).await
 }
 
 /// Reserves `bytes` for a response and runs `work` with them on the blocking pool. The jobs of a
@@ -209,19 +192,21 @@ async fn read_blocking<M: WithHeader>(
     loop {
         let backend = Arc::clone(&caller.shared.backend);
         let read = Arc::clone(&read);
+        let bytes = wanted.min(MAX_RESPONSE_BYTES);
         let build = move |reserved: &Reservation| {
-            let max_bytes = if reserved.is_max() { max_response_bytes() } else { wanted };
-            match read(&backend.reader, max_bytes) {
-                Err(ReadError::TooLarge(_)) if reserved.is_max() => Err(too_large(max_bytes)),
+            reserved.confirm(bytes).then(|| match read(&backend.reader, reserved.bytes()) {
                 Err(ReadError::TooLarge(_)) => Ok(None),
                 response => completed(&backend, response)?.into_chunks().map(Some),
-            }
+            })
         };
-        let bytes = wanted.saturating_mul(TWICE);
         let (made, reserved) =
             run_within_budget(&caller.account, connection.clone(), bytes, build).await?;
+        let Some(made) = made else { continue };
         match made? {
             Some(chunks) => return Ok(Encoded::Reserved(Box::new(Outbound::of(chunks, reserved)))),
+            None if reserved.bytes() < bytes || bytes == MAX_RESPONSE_BYTES => {
+                return Err(too_large(reserved.bytes()));
+            }
             None => wanted = wanted.saturating_mul(STEP).max(SMALL_BYTES),
         }
     }

@@ -1,17 +1,23 @@
-//! The memory limit of the process, from which all caches and budgets take their [`Shares`].
+//! The memory limit of the process: the [`Shares`] of its caches, and the [`Room`] for its clients.
 //!
-//! The limit is fixed at its first use, so that a budget never changes while it is held.
+//! The shares are fixed at their first use. The room follows a cgroup's limit when that changes.
 
 mod shares;
 mod system;
 
 use std::path::Path;
 use std::sync::OnceLock;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use crate::telemetry::metrics::Registry;
 use crate::types::byte_size::{exact_byte_size, parse_byte_size};
 use shares::MIN_LIMIT;
-pub use shares::{ClientShares, Role, Shares};
+pub use shares::{Role, Shares};
+
+/// The time after which the limit of a cgroup is read again.
+const LIMIT_AGE: Duration = Duration::from_secs(1);
 
 static SIZING: OnceLock<(Limit, Shares)> = OnceLock::new();
 
@@ -57,19 +63,69 @@ fn sizing(setting: Option<u64>, role: Role) -> &'static (Limit, Shares) {
     })
 }
 
-pub fn limit() -> Limit {
-    sizing(None, Role::Member).0
+/// The present limit. Unless it is a setting, it is read again once in a while.
+fn limit() -> Limit {
+    static LATEST: Mutex<Option<(Instant, Limit)>> = Mutex::new(None);
+    let first = sizing(None, Role::Member).0;
+    let mut latest = LATEST.lock();
+    let (read, limit) = latest.get_or_insert_with(|| (Instant::now(), first));
+    if first.source != Source::Setting && read.elapsed() >= LIMIT_AGE {
+        *read = Instant::now();
+        let before = std::mem::replace(limit, system::limit(Path::new("/")));
+        if before != *limit {
+            let source = limit.source.name();
+            tracing::info!("memory-limit" = limit.bytes, source, "the memory limit has changed");
+        }
+    }
+    *limit
 }
 
 pub fn shares() -> &'static Shares {
     &sizing(None, Role::Member).1
 }
 
-/// The bytes that the process could allocate now. It takes milliseconds to find out.
-pub fn free_bytes() -> u64 {
-    // The allocator would otherwise keep what the last large response has freed for a second.
+/// What the process leaves of its limit at one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct Room {
+    limit: u64,
+    /// Negative if the process has grown into the margin.
+    free: i64,
+}
+
+impl Room {
+    /// The size of the pool for clients, if `held` bytes of the process's memory are theirs. It is
+    /// an eighth of the limit at least, so that a member whose index is too large still serves.
+    pub fn pool(self, held: usize) -> usize {
+        let bytes = (held as u64).saturating_add_signed(self.free);
+        bytes.clamp(self.limit / 8, usable(self.limit)) as usize
+    }
+
+    pub fn is_exceeded(self) -> bool {
+        self.free < 0
+    }
+}
+
+/// The limit less a margin for the program's code, the kernel, and what the storage and the caches
+/// may add while clients hold the rest.
+fn usable(limit: u64) -> u64 {
+    let limit = limit.max(MIN_LIMIT);
+    limit - limit / 8 - (16 << 20)
+}
+
+/// Measures the room, with a few system calls. `None` if the memory of the process is unknown, or
+/// is not what the limit is about.
+pub fn room() -> Option<Room> {
+    let Limit { bytes, source } = limit();
+    if shares().role == Role::Embedded && source == Source::Setting {
+        return None;
+    }
+    let free = system::free_bytes(Path::new("/"), usable(bytes))?;
+    Some(Room { limit: bytes.max(MIN_LIMIT), free })
+}
+
+/// Returns to the kernel what the allocator would keep for a second. That takes milliseconds.
+pub fn purge() {
     mimalloc::collect(true);
-    system::free_bytes(Path::new("/"), limit().bytes)
 }
 
 /// Fixes the limit and logs it. A server calls this before anything uses [`shares()`].
@@ -121,13 +177,19 @@ fn warning(setting: Option<u64>, used: Limit, available: Limit) -> Option<String
 pub fn register_metrics(registry: &Registry) {
     let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
     let help = "The memory limit from which the sizes of caches and buffers are derived.";
-    let gauge = registry.gauge_vec("etcd_rs_memory_limit_bytes", help, &["source"]);
-    gauge.with_label_values(&[limit().source.name()]).set(signed(limit().bytes));
+    registry.refreshed_gauge_vec("etcd_rs_memory_limit_bytes", help, &["source"], move |gauge| {
+        let Limit { bytes, source } = limit();
+        gauge.with_label_values(&[source.name()]).set(signed(bytes));
+    });
     let help = "The maximum memory of each cache and buffer pool.";
-    let gauge = registry.gauge_vec("etcd_rs_memory_share_bytes", help, &["share"]);
-    for (name, bytes) in shares().list() {
-        gauge.with_label_values(&[name]).set(signed(bytes));
-    }
+    registry.refreshed_gauge_vec("etcd_rs_memory_share_bytes", help, &["share"], move |gauge| {
+        // These four have the pool for clients in common.
+        let pool = usable(limit().bytes);
+        let of_clients = ["requests", "responses", "streams", "accounts"].map(|name| (name, pool));
+        for (name, bytes) in of_clients.into_iter().chain(shares().list()) {
+            gauge.with_label_values(&[name]).set(signed(bytes));
+        }
+    });
 }
 
 #[cfg(test)]
@@ -139,6 +201,15 @@ mod tests {
         assert_eq!(parse_setting("512Mi"), Ok(Some(512 << 20)));
         assert_eq!([parse_setting(""), parse_setting("0")], [Ok(None), Ok(None)]);
         assert!(parse_setting("50%").unwrap_err().contains("is not a size"));
+    }
+
+    #[test]
+    fn the_pool_is_what_clients_hold_and_what_is_free_within_bounds() {
+        let pool = |free: i64, held: usize| {
+            Room { limit: 512 << 20, free: free << 20 }.pool(held << 20) >> 20
+        };
+        assert_eq!([pool(300, 100), pool(-20, 100)], [400, 80]);
+        assert_eq!([pool(-20, 0), pool(400, 400)], [64, 432]);
     }
 
     #[test]

@@ -1,7 +1,7 @@
-//! Divides the memory limit.
+//! Sizes the caches and the buffers of the storage from the memory limit.
 //!
 //! Beyond a reserve, the limit is cut into 64 parts. A share is a number of parts, up to a ceiling
-//! above which more memory is of no use to it. The key index has what the shares leave.
+//! above which more memory is of no use to it. Clients have whatever is not in use.
 
 /// A lower limit gets the shares of this one, because a part must hold a Raft entry of 1 MiB.
 pub(super) const MIN_LIMIT: u64 = 128 << 20;
@@ -15,14 +15,24 @@ const MEMTABLES: u64 = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     Member,
+    /// A member in a process whose other memory is not its own.
+    Embedded,
     Proxy,
 }
 
 /// The bytes that each cache and buffer may hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shares {
-    role: Role,
-    pub clients: ClientShares,
+    pub(super) role: Role,
+    /// The pool for clients where the memory of the process is not measured.
+    pub fixed_pool: usize,
+    /// Events that wait for their watch streams. Further ones are read from the history later.
+    pub queued_events: usize,
+    /// The fragments that watch streams fill from large revisions.
+    pub watch_fragments: usize,
+    /// Writes that wait for their outcome.
+    pub proposals: usize,
+    pub v2_response: usize,
     pub value_cache: usize,
     /// Stays small, since the OS caches the files too.
     pub block_cache: u64,
@@ -45,24 +55,6 @@ pub struct Shares {
     pub proxy_events: usize,
 }
 
-/// The bytes that all clients together may make the server hold.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ClientShares {
-    pub unread: usize,
-    pub requests: usize,
-    pub decoded: usize,
-    pub small_responses: usize,
-    pub medium_responses: usize,
-    pub large_responses: usize,
-    /// What a response that runs alone may take instead of `large_responses`, even if no more
-    /// memory is free.
-    pub largest_response: usize,
-    pub streams: usize,
-    pub queued_events: usize,
-    pub accounts: usize,
-    pub proposals: usize,
-}
-
 impl Shares {
     /// The shares of a member.
     pub fn of(limit: u64) -> Self {
@@ -72,26 +64,13 @@ impl Shares {
     pub(super) fn of_role(limit: u64, role: Role) -> Self {
         let part = ((limit.max(MIN_LIMIT) - RESERVE) / PARTS) as usize;
         let share = |parts: usize, ceiling_mib: usize| (parts * part).min(ceiling_mib << 20);
-        // A proxy has no store, and charges the responses that it forwards to the accounts.
-        let account_parts = match role {
-            Role::Member => 4,
-            Role::Proxy => 16,
-        };
         Self {
             role,
-            clients: ClientShares {
-                unread: share(3, 512),
-                requests: share(3, 256),
-                decoded: share(1, 256),
-                small_responses: share(2, 128),
-                medium_responses: share(2, 192),
-                large_responses: share(16, 384),
-                largest_response: 16 * part,
-                streams: share(2, 512),
-                queued_events: share(1, 256),
-                accounts: share(account_parts, 1024),
-                proposals: share(2, 256),
-            },
+            fixed_pool: (limit.max(MIN_LIMIT) / 2) as usize,
+            queued_events: share(1, 256),
+            watch_fragments: share(2, 512),
+            proposals: share(2, 256),
+            v2_response: share(4, 16),
             value_cache: 8 * part,
             block_cache: share(2, 32) as u64,
             memtable: share(1, 32) as u64,
@@ -108,19 +87,9 @@ impl Shares {
 
     /// What each use can take at once, under the names of the log and the metric.
     pub(super) fn list(&self) -> Vec<(&'static str, u64)> {
-        let clients = &self.clients;
-        let requests = clients.unread + clients.requests + clients.decoded + clients.proposals;
-        let responses =
-            clients.small_responses + clients.medium_responses + clients.largest_response;
-        let mut list = vec![
-            ("requests", requests as u64),
-            ("responses", responses as u64),
-            ("streams", (clients.streams + clients.queued_events) as u64),
-            ("accounts", clients.accounts as u64),
-        ];
         match self.role {
             // Changes and audit lines count twice: one batch is written while the next one fills.
-            Role::Member => list.extend([
+            Role::Member | Role::Embedded => vec![
                 ("value_cache", self.value_cache as u64),
                 ("block_cache", self.block_cache),
                 ("memtables", MEMTABLES * self.memtable),
@@ -128,13 +97,12 @@ impl Shares {
                 ("recent_events", self.recent_events as u64),
                 ("raft_log", self.log_tail as u64),
                 ("audit_log", 2 * self.audit_queue as u64),
-            ]),
-            Role::Proxy => list.extend([
+            ],
+            Role::Proxy => vec![
                 ("response_cache", self.proxy_cache as u64),
                 ("recent_events", self.proxy_events as u64),
-            ]),
+            ],
         }
-        list
     }
 }
 
@@ -164,9 +132,9 @@ mod tests {
         let large = Shares::of((16 << 30) + RESERVE);
         let mut unlimited = Shares::of(u64::MAX);
         unlimited.value_cache = 2 << 30;
-        unlimited.clients.largest_response = 4 << 30;
+        unlimited.fixed_pool = large.fixed_pool;
         assert_eq!(large, unlimited);
-        assert_eq!((large.block_cache, large.clients.accounts), (32 << 20, 1 << 30));
+        assert_eq!((large.block_cache, large.proposals), (32 << 20, 256 << 20));
     }
 
     #[test]

@@ -16,16 +16,15 @@ pub(super) fn limit(root: &Path) -> Limit {
 }
 
 /// What the process does not use of `limit`, or what the machine has left if that is less. Mapped
-/// files do not count, since the kernel can drop them. Zero if the process's usage is unknown.
-pub(super) fn free_bytes(root: &Path, limit: u64) -> u64 {
+/// files do not count, since the kernel can drop them. `None` if the process's usage is unknown.
+pub(super) fn free_bytes(root: &Path, limit: u64) -> Option<i64> {
     let status = read(&root.join("proc/self/status"));
     // Linux before 4.5 may report only the sum.
-    let Some(used) = field(&status, "RssAnon:").or_else(|| field(&status, "VmRSS:")) else {
-        return 0;
-    };
-    let unused = limit.saturating_sub(used.saturating_mul(1024));
+    let used = field(&status, "RssAnon:").or_else(|| field(&status, "VmRSS:"))?;
+    let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+    let unused = signed(limit) - signed(used.saturating_mul(1024));
     let available = field(&read(&root.join("proc/meminfo")), "MemAvailable:");
-    available.map_or(unused, |kibibytes| unused.min(kibibytes.saturating_mul(1024)))
+    Some(available.map_or(unused, |kibibytes| unused.min(signed(kibibytes.saturating_mul(1024)))))
 }
 
 /// LXC shows a container's memory only in the file, which systemd's `ProcSubset=pid` hides.
@@ -211,14 +210,14 @@ mod tests {
             fs::create_dir_all(root.path().join("proc/self")).unwrap();
             fs::write(root.path().join("proc/self/status"), status).unwrap();
             fs::write(root.path().join("proc/meminfo"), meminfo).unwrap();
-            free_bytes(root.path(), 100 << 10) >> 10
+            free_bytes(root.path(), 100 << 10).map(|bytes| bytes >> 10)
         };
         let status = "VmRSS:\t 30 kB\nRssAnon:\t 20 kB";
-        assert_eq!(free(status, "MemAvailable: 500 kB"), 80);
-        assert_eq!(free(status, "MemAvailable: 50 kB"), 50);
-        assert_eq!(free("VmRSS:\t 30 kB", ""), 70);
-        assert_eq!(free("RssAnon:\t 101 kB", ""), 0);
-        assert_eq!(free("", "MemAvailable: 50 kB"), 0);
+        assert_eq!(free(status, "MemAvailable: 500 kB"), Some(80));
+        assert_eq!(free(status, "MemAvailable: 50 kB"), Some(50));
+        assert_eq!(free("VmRSS:\t 30 kB", ""), Some(70));
+        assert_eq!(free("RssAnon:\t 101 kB", ""), Some(-1));
+        assert_eq!(free("", "MemAvailable: 50 kB"), None);
     }
 
     #[test]

@@ -20,12 +20,12 @@ const MIN_REQUEST_BYTES: usize = 4 << 10;
 
 /// Maximum total bytes of the proposed requests that wait for their outcome.
 fn max_bytes() -> usize {
-    shares().clients.proposals - reserve_bytes()
+    shares().proposals - reserve_bytes()
 }
 
 /// Further bytes for priority requests, like compactions and alarms.
 fn reserve_bytes() -> usize {
-    shares().clients.proposals / 8
+    shares().proposals / 8
 }
 
 /// The memory of the proposed requests that have no response yet. A permit is a byte.

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::Purpose;
 use etcd_base::open_file_limit::{self, RESERVED_CONNECTIONS};
 
 /// The slots for open connections; clones share them.
@@ -48,8 +47,8 @@ pub struct Limits {
     pub connections: ConnectionPool,
     /// The maximum number of concurrent streams on one HTTP/2 connection.
     pub max_concurrent_streams: u32,
-    /// The HTTP/2 receive window of a stream. Most requests fit, so that a put need not wait for a
-    /// window update.
+    /// The HTTP/2 receive window of a stream while memory is ample. Most requests fit, so that a put
+    /// need not wait for a window update.
     pub stream_window: u32,
     /// The HTTP/2 receive window of a connection. It costs no memory, since unread bytes have their
     /// own limit, and exceeds that limit, so that streams which wait never block the others.
@@ -89,8 +88,8 @@ impl Default for Limits {
             max_handshakes: 8192,
             connections: ConnectionPool::new(100_000),
             max_concurrent_streams: u32::MAX,
-            stream_window: stream_window(),
-            connection_window: 256 << 20,
+            stream_window: 1 << 20,
+            connection_window: 1 << 30,
             max_frame: 64 << 10,
             send_buffer: 256 << 10,
             max_headers: 64 << 10,
@@ -105,16 +104,7 @@ impl Default for Limits {
     }
 }
 
-/// The window with which 512 requests can begin at once, and then wait without being refused.
-fn stream_window() -> u32 {
-    let window = u32::try_from(Purpose::Unread.limits().total / 512).unwrap_or(u32::MAX);
-    window.clamp(16 << 10, Limits::MAX_STREAM_WINDOW)
-}
-
 impl Limits {
-    /// The stream window where memory is ample.
-    pub const MAX_STREAM_WINDOW: u32 = 1 << 20;
-
     /// The defaults, with no more connections than the limit on open files allows.
     pub fn within_open_files() -> Self {
         let defaults = Self::default();

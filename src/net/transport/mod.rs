@@ -26,7 +26,7 @@ mod socket;
 mod tls;
 
 pub use connection_memory::{
-    Account, Charge, Full, Memory, MemoryLimits, Purpose, Reservation, Reserver, charged,
+    Account, Charge, Full, Memory, Purpose, Reservation, Reserver, charged,
 };
 pub use dns::{Resolver, Service};
 pub use error::{BindError, TlsError};

@@ -50,7 +50,7 @@ pub struct Serving {
     /// The server certificate and trusted CAs; required for TLS.
     pub credentials: Option<Credentials>,
     pub limits: Limits,
-    /// The memory budget of all listeners; every request carries its connection's [`Account`] in
+    /// The memory pool of all listeners; every request carries its connection's [`Account`] in
     /// its extensions.
     pub memory: Memory,
     /// If set, a connection that floods gives way to the others that share this.
@@ -341,7 +341,10 @@ where
 {
     async fn serve_connection(&self, ready: Ready) {
         let _open = self.count(&ready);
-        let account = self.serving.memory.account();
+        let account = match self.serving.memory.open() {
+            Ok(account) => account,
+            Err(full) => return Closure::Memory.report(&full),
+        };
         let extensions = Extensions { identity: ready.identity.clone(), account: account.clone() };
         let remote = Arc::clone(&extensions.identity.remote);
         let serving = async {

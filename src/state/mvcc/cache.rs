@@ -127,9 +127,21 @@ impl ValueCache {
     /// Empties the shards that were hardly used since the last call, and forgets half of the misses.
     pub fn release_unused(&self) {
         self.misses.store(self.misses() / 2, Ordering::Relaxed);
+        self.release_if(|shard| {
+            take(&mut shard.uses).saturating_mul(MAX_RECORDS_PER_USE) < shard.ring.len()
+        });
+    }
+
+    /// Empties the cache. To evict a part would free little, since records share their pages.
+    pub(crate) fn release_all(&self) {
+        self.reset_misses();
+        self.release_if(|shard| !shard.ring.is_empty());
+    }
+
+    fn release_if(&self, is_due: impl Fn(&mut Shard) -> bool) {
         for shard in &self.shards {
             let mut shard = shard.lock();
-            if take(&mut shard.uses).saturating_mul(MAX_RECORDS_PER_USE) < shard.ring.len() {
+            if is_due(&mut shard) {
                 let empty = Shard::new(shard.max_budget);
                 let released = replace(&mut *shard, empty);
                 // Readers need not wait while the records are freed.
@@ -338,5 +350,7 @@ mod tests {
         assert_eq!(read(6_400), 0);
         all().for_each(|at| cache.insert_missed(at, &record(6)));
         assert_eq!(read(6_400), 6_400);
+        cache.release_all();
+        assert_eq!((read(6_400), cache.bytes()), (0, 0));
     }
 }

@@ -293,7 +293,7 @@ impl Writer {
     /// The newest staged revision that watchers must read from history, in pages: it has a large
     /// deletion, or its previous values are too large to be held at once.
     pub(crate) fn incomplete_events(&self) -> Option<i64> {
-        let max_bytes = shares().clients.queued_events;
+        let max_bytes = shares().queued_events;
         let heavy = self.ended.iter().rfind(|events| events.prev_bytes > max_bytes);
         let large = self.large.last().map(|deletion| deletion.first.main);
         large.max(heavy.map(|events| events.revision))

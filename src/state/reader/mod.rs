@@ -102,6 +102,11 @@ impl Reader {
         self.shared.published.load().records.cache.release_unused();
     }
 
+    /// Frees all cached records, because clients need the memory.
+    pub fn release_cached_records(&self) {
+        self.shared.published.load().records.cache.release_all();
+    }
+
     pub fn damage(&self) -> DamageRecord {
         self.shared.published.load().records.engine.damage().clone()
     }

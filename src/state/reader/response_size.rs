@@ -31,12 +31,14 @@ impl Reader {
     }
 }
 
-/// A value that the put keeps counts too: it is read and written again, however small the request.
+/// A value that the put keeps counts too, however small the request: it is read, and then copied
+/// into a record, a batch and a memtable.
 fn of_put(root: &Root, put: &PutRequest) -> usize {
-    if put.prev_kv || put.ignore_value {
-        sizes::previous(root, &KeyRange::Single(put.key.clone()))
-    } else {
-        0
+    let previous = || sizes::previous(root, &KeyRange::Single(put.key.clone()));
+    match (put.ignore_value, put.prev_kv) {
+        (true, _) => 4 * previous(),
+        (false, true) => previous(),
+        (false, false) => 0,
     }
 }
 

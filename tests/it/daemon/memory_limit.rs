@@ -8,6 +8,8 @@ fn the_setting_sizes_a_new_and_a_restarted_member() {
         let mebibytes = |name: &str| (server.metric(name) as u64) >> 20;
         assert_eq!(mebibytes("etcd_rs_memory_limit_bytes{source=\"setting\"}"), 256);
         assert_eq!(mebibytes("etcd_rs_memory_share_bytes{share=\"value_cache\"}"), 24);
+        assert_eq!(mebibytes("etcd_rs_memory_share_bytes{share=\"responses\"}"), 208);
+        assert!((150..208).contains(&mebibytes("etcd_rs_client_memory_pool_bytes")));
         assert!(server.process.has_logged("\"memory-limit\":268435456"));
         assert!(server.process.has_logged("value_cache=24MiB"));
     };

@@ -161,7 +161,7 @@ async fn with_ordering_a_member_that_is_behind_is_not_believed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transaction_that_would_fill_its_memory_is_not_decoded() {
     let server = Server::start(&Kind::Ours);
-    let proxy = Proxy::before(&server);
+    let proxy = Proxy::start(&server.url(), &["--memory-limit=256MiB"]);
     let txn = TxnRequest { success: vec![RequestOp::default(); 750_000], ..TxnRequest::default() };
     let refused = proxy.client().await.kv().txn(txn).await.unwrap_err();
     assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");

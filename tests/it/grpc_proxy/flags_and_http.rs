@@ -158,7 +158,7 @@ fn the_memory_limit_sizes_the_proxy() {
     let (mut command, _home) = command(&flags);
     let mut proxy = Process::start(command.arg("--memory-limit=256MiB"));
     proxy.wait_line("the proxy to serve", |line| line.contains("started gRPC proxy").then_some(()));
-    assert!(proxy.has_logged("accounts=48MiB response_cache=12MiB"));
+    assert!(proxy.has_logged("response_cache=12MiB recent_events=24MiB"));
 }
 
 /// Reduces output to its flag names with their types and its error lines, without the descriptions.

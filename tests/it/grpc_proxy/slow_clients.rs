@@ -6,7 +6,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use etcd::proto::etcdserverpb::request_op::Request as Op;
 use etcd::proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest, WatchCreateRequest};
-use etcd::transport::MemoryLimits;
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
@@ -22,6 +21,10 @@ use crate::support::proxy::Proxy;
 use crate::support::server::{Kind, Server};
 use crate::support::session::{WatchSession, opening, put_request};
 use crate::support::wait::within;
+
+const LIMIT: &str = "--memory-limit=256MiB";
+/// What one connection may hold in that limit, if the proxy needs nothing for itself.
+const MAX_MEBIBYTES: usize = 125;
 
 /// An HTTP/2 connection with a fixed stream window that is never replenished.
 struct StalledClient(SendRequest<Bytes>);
@@ -61,12 +64,11 @@ impl StalledClient {
 async fn unread_responses_are_limited_by_the_memory_account() {
     const VALUE_BYTES: usize = 1 << 20;
     let server = Server::start(&Kind::Ours);
-    let proxy = Proxy::before(&server);
+    let proxy = Proxy::start(&server.url(), &[LIMIT]);
     let stalled = StalledClient::connect(&proxy, 1).await;
     let neighbour = proxy.client().await;
     neighbour.kv().put(put_request("k", &"v".repeat(VALUE_BYTES))).await.unwrap();
     let get = RangeRequest { key: "k".into(), ..RangeRequest::default() };
-    let capacity = MemoryLimits::default().connection / VALUE_BYTES;
     let mut unread = Vec::new();
     let ops = [Op::RequestPut(put_request("other", "")), Op::RequestRange(get.clone())];
     let success = ops.map(|op| RequestOp { request: Some(op) }).into();
@@ -77,9 +79,9 @@ async fn unread_responses_are_limited_by_the_memory_account() {
             break Status::from_header_map(&response.trailers().await.unwrap().unwrap()).unwrap();
         }
         unread.push(response);
-        assert!(unread.len() <= capacity, "{} answers are held", unread.len());
+        assert!(unread.len() <= MAX_MEBIBYTES, "{} answers are held", unread.len());
     };
-    assert!(unread.len() > capacity * 9 / 10, "only {} answers are held", unread.len());
+    assert!(unread.len() > MAX_MEBIBYTES * 3 / 4, "only {} answers are held", unread.len());
     assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
     assert!(refusal.message().starts_with("the cluster has responded"), "{refusal}");
     // A read can be repeated, so it waits for room, whether or not the cache is involved.
@@ -102,13 +104,13 @@ async fn more_reads_than_fit_the_account_wait_in_every_mode() {
         "--experimental-serializable-ordering",
         "--experimental-leasing-prefix=l/",
     ] {
-        let proxy = Proxy::start(&server.url(), &[mode]);
+        let proxy = Proxy::start(&server.url(), &[mode, LIMIT]);
         proxy.client().await.kv().put(put_request("k", &"v".repeat(1 << 20))).await.unwrap();
         let stalled = StalledClient::connect(&proxy, 1).await;
         let get = RangeRequest { key: "k".into(), ..RangeRequest::default() };
         let mut reads: FuturesUnordered<_> =
             (0..140).map(|_| stalled.call("KV/Range", &get)).collect();
-        let unread: Vec<_> = reads.by_ref().take(100).collect().await;
+        let unread: Vec<_> = reads.by_ref().take(MAX_MEBIBYTES / 2).collect().await;
         let idle = tokio::time::sleep(Duration::from_millis(500));
         let more: Vec<_> = reads.by_ref().take_until(idle).collect().await;
         assert!(!reads.is_empty(), "{mode}: no read has waited");
@@ -151,7 +153,7 @@ async fn a_client_that_stalls_while_it_creates_watchers_keeps_nobody_from_creati
     /// More than the proxy puts on one stream to the cluster.
     const WATCHERS: usize = 1_100;
     let server = Server::start(&Kind::Ours);
-    let proxy = Proxy::before(&server);
+    let proxy = Proxy::start(&server.url(), &[LIMIT]);
     let stalled = StalledClient::connect(&proxy, 1).await;
     let neighbour = proxy.client().await;
     let on = |key: String| opening(WatchCreateRequest { key: key.into(), ..Default::default() });

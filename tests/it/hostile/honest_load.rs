@@ -11,7 +11,9 @@ use etcd::proto::etcdserverpb::{AuthenticateRequest, PutRequest, RangeRequest, T
 use futures::future::join_all;
 
 use super::raw::Raw;
-use super::{Connection, MIB, assert_no_refusal, framed, outcome, peak, start_large, whole};
+use super::{
+    Connection, MIB, assert_no_refusal, framed, outcome, peak, start_large, start_within, whole,
+};
 use crate::support::cluster::production::APPLICATION;
 use crate::support::cluster::requests::{one, prefix, put_op, rpc};
 use crate::support::cluster::{Cluster, Plan};
@@ -80,10 +82,10 @@ async fn bursts_of_logins_requests_and_reads_are_served_in_production() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn small_reads_do_not_queue_behind_large_ones() {
-    let server = start_large(&[]);
+    let server = start_within(256);
     let mut session = Session::connect(&server.url()).await;
     let value = "v".repeat(10_000);
-    for batch in 0..25 {
+    for batch in 0..100 {
         let success =
             (0..100).map(|key| put_op(&format!("k/{batch:02}/{key:02}"), &value)).collect();
         session.kv.txn(TxnRequest { success, ..Default::default() }).await.unwrap();
@@ -103,8 +105,8 @@ async fn small_reads_do_not_queue_behind_large_ones() {
         assert_eq!(slow.call_to_end(RANGE, framed(request)).await.0, 0);
     }
     let found = session.kv.range(newest).await.unwrap().into_inner();
-    assert_eq!((&*found.kvs[0].key, found.count, found.more), (&b"k/24/00"[..], 2500, true));
-    assert!(!queued.is_finished(), "two such lists do not fit the connection's limit");
+    assert_eq!((&*found.kvs[0].key, found.count, found.more), (&b"k/99/00"[..], 10_000, true));
+    assert!(!queued.is_finished(), "two such lists do not fit in memory");
     assert_eq!((outcome(unread).await.0, queued.await.unwrap().0), (0, 0));
     assert_no_refusal(server.address());
 }

@@ -37,9 +37,20 @@ const DEADLINE_EXCEEDED: u32 = 4;
 
 type Body = UnsyncBoxBody<Bytes, Infallible>;
 
-/// Starts a member whose budgets are at their ceilings, whatever memory this machine has.
+/// Starts a member whose memory is never short.
 fn start_large(flags: &[&str]) -> Server {
     Server::start_with(&Kind::Ours, "http", &[&["--memory-limit=17GiB"], flags].concat())
+}
+
+/// Starts a member with a memory limit of so many MiB.
+fn start_within(mebibytes: usize) -> Server {
+    Server::start_with(&Kind::Ours, "http", &[&format!("--memory-limit={mebibytes}MiB")])
+}
+
+/// The code of an unoptimized program is no part of what is tested.
+fn assert_within(server: &Server, mebibytes: usize) {
+    let taken = peak(server).saturating_sub(server.process.memory("RssFile"));
+    assert!(taken < mebibytes * MIB, "{} MiB", taken / MIB);
 }
 
 /// The server's peak resident memory, in bytes.

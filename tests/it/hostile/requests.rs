@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use super::raw::{DATA, Raw, SETTINGS};
 use super::{
     Body, Connection, DEADLINE_EXCEEDED, MIB, Neighbour, REFUSED, assert_reported, framed, peak,
-    start_large,
+    start_large, start_within,
 };
 
 const PUT: &str = "/etcdserverpb.KV/Put";
@@ -195,7 +195,7 @@ async fn trickling_requests_give_up_their_memory_to_one_that_waits() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_ignores_smaller_windows_is_refused_at_the_limit_of_unread_bytes() {
-    let mut server = start_large(&[]);
+    let mut server = start_within(384);
     let neighbour = Neighbour::start(&server).await;
     let before = peak(&server);
     let mut raw = Raw::open(&server);

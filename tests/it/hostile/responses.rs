@@ -10,8 +10,8 @@ use tokio::task::JoinSet;
 
 use super::raw::Raw;
 use super::{
-    CLOSED, Connection, MIB, Neighbour, REFUSED, assert_reported, framed, outcome, peak,
-    start_large, whole,
+    CLOSED, Connection, MIB, Neighbour, REFUSED, assert_reported, assert_within, framed, outcome,
+    peak, start_within, whole,
 };
 use crate::support::server::Server;
 use crate::support::session::{Session, fill, put_request};
@@ -19,9 +19,9 @@ use crate::support::wait::eventually;
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const TXN: &str = "/etcdserverpb.KV/Txn";
-/// The budget for large responses, plus the server's other memory: value and block caches,
-/// memtables, and what the allocator retains, which varies by 100 MiB between runs.
-const BOUND: usize = 512 * MIB + 256 * MIB;
+/// The memory limit in MiB, in which five ranges over all keys fit.
+const LIMIT: usize = 768;
+const BOUND: usize = LIMIT * MIB;
 /// The number of keys, each with a value of 1 MiB.
 const KEYS: usize = 100;
 
@@ -29,14 +29,6 @@ async fn write_megabytes(server: &Server, keys: usize) {
     let mut session = Session::connect(&server.url()).await;
     let value = "v".repeat(MIB);
     fill(&mut session, keys, |number| put_request(&format!("k{number:04}"), &value)).await;
-}
-
-/// The size of the range in MiB: 100, or `ETCD_HOSTILE_MEGABYTES` (at most 2047).
-fn megabytes() -> usize {
-    match std::env::var("ETCD_HOSTILE_MEGABYTES") {
-        Ok(text) => text.parse().unwrap_or_else(|_| panic!("{text} megabytes")),
-        Err(_) => KEYS,
-    }
 }
 
 fn everything() -> RangeRequest {
@@ -71,17 +63,13 @@ async fn read_six(mut requested: JoinSet<Response<Incoming>>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn twenty_large_ranges_share_the_response_memory_limit() {
-    let server = start_large(&["--quota-backend-bytes=8000000000"]);
-    let megabytes = megabytes();
-    write_megabytes(&server, megabytes).await;
+    let server = start_within(LIMIT);
+    write_megabytes(&server, KEYS).await;
     let neighbour = Neighbour::start(&server).await;
     let requested = twenty(&server, RANGE, framed(&everything())).await;
     neighbour.served(20).await;
     read_six(requested).await;
-    // A response larger than the whole budget is admitted alone, and takes twice its size while it
-    // is encoded.
-    let bound = BOUND.max(2 * megabytes * MIB + 256 * MIB);
-    assert!(peak(&server) < bound, "{} MiB", peak(&server) / MIB);
+    assert!(peak(&server) < BOUND, "{} MiB", peak(&server) / MIB);
     let mut connection = Connection::open(&server, 1 << 30).await;
     assert_eq!(connection.call_to_end(RANGE, framed(&everything())).await.0, 0);
     neighbour.leave().await;
@@ -89,7 +77,7 @@ async fn twenty_large_ranges_share_the_response_memory_limit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn transactions_that_write_and_range_over_everything_share_it_too() {
-    let server = start_large(&[]);
+    let server = start_within(LIMIT);
     write_megabytes(&server, KEYS).await;
     let neighbour = Neighbour::start(&server).await;
     let written = PutRequest { key: "x".into(), ..Default::default() };
@@ -108,53 +96,47 @@ async fn transactions_that_write_and_range_over_everything_share_it_too() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn large_values_got_one_by_one_and_never_read_are_bounded_by_their_connection() {
-    let server = start_large(&[]);
+async fn large_values_got_one_by_one_and_never_read_leave_room_for_others() {
+    let server = start_within(256);
     write_megabytes(&server, KEYS).await;
     let neighbour = Neighbour::start(&server).await;
-    let before = peak(&server);
     let get = framed(&RangeRequest { key: "k0007".into(), ..Default::default() });
     // Use eight connections in turn: each must release its memory when it closes.
-    for turn in 0..8 {
+    for _ in 0..8 {
         let mut raw = Raw::open(&server);
         // Request 1 GB in total, with windows that would let the server send it all at once.
         for number in 0..1_000_u32 {
             raw.call(2 * number + 1, RANGE, &get, true).unwrap();
         }
         neighbour.served(50).await;
-        let taken = peak(&server).saturating_sub(before) / MIB;
-        assert!(turn > 0 || taken < 128 + 128, "{taken} MiB");
+        let mut other = Connection::open(&server, 4 << 20).await;
+        assert_eq!(other.call_to_end(RANGE, get.clone()).await.0, 0);
     }
-    // If closed connections kept their memory, this would be 1 GB by now.
-    let taken = peak(&server).saturating_sub(before) / MIB;
-    assert!(taken < 512, "{taken} MiB after eight");
+    assert_within(&server, 256);
     neighbour.leave().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_reads_nothing_gives_way_only_to_calls_that_wait() {
-    let mut server = start_large(&[]);
-    write_megabytes(&server, 24).await;
+    let mut server = start_within(256);
+    write_megabytes(&server, KEYS).await;
     let all = framed(&everything());
     let mut alone = Connection::open(&server, 64 << 10).await;
-    let harmless = alone.call(RANGE, whole(all.clone())).await.unwrap();
-    // Responses of one chunk are wholly queued in h2, so only closing the connection frees them.
-    Session::connect(&server.url())
-        .await
-        .kv
-        .put(put_request("s", &"v".repeat(60_000)))
-        .await
-        .unwrap();
-    let get = framed(&RangeRequest { key: "s".into(), ..Default::default() });
-    let mut frozen = Raw::open(&server);
-    (0..2_000).for_each(|number| frozen.call(2 * number + 1, RANGE, &get, true).unwrap());
+    let one = framed(&RangeRequest { key: "k0007".into(), ..Default::default() });
+    let harmless = alone.call(RANGE, whole(one)).await.unwrap();
     // A proxy's connection loses only the stream of its stalled client.
     let mut shared = Connection::open(&server, 64 << 10).await;
     let stalled = shared.call(RANGE, whole(all.clone())).await.unwrap();
     assert_eq!(shared.call_to_end(RANGE, all).await.0, 0);
     assert!(stalled.collect().await.is_err());
     assert_reported(&mut server, REFUSED, "slow_reader");
+    assert_eq!(outcome(harmless).await.0, 0);
+    // Responses of one chunk are wholly queued in h2, so only closing the connection frees them.
+    let mut session = Session::connect(&server.url()).await;
+    session.kv.put(put_request("s", &"v".repeat(60_000))).await.unwrap();
+    let get = framed(&RangeRequest { key: "s".into(), ..Default::default() });
+    let mut frozen = Raw::open(&server);
+    (0..4_000).for_each(|number| frozen.call(2 * number + 1, RANGE, &get, true).unwrap());
     let closed = || server.metric(&format!("{CLOSED}{{reason=\"slow_reader\"}}"));
     eventually("the frozen client's connection to be closed", || (closed() == 1.0).then_some(()));
-    assert_eq!(outcome(harmless).await.0, 0);
 }

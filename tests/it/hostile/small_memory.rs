@@ -6,20 +6,21 @@ use etcd::proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest,
 };
 use futures::future::join_all;
+use prost::Message;
 use tonic::{Code, Status};
 
-use super::{MIB, assert_no_refusal, peak};
+use super::{MIB, assert_no_refusal, assert_within, peak, start_within};
 use crate::support::cluster::requests::prefix;
 use crate::support::http::post;
 use crate::support::server::{Kind, Server};
 use crate::support::session::{Session, fill, opening, put_request};
 use crate::support::wait::within;
 
-/// The values have 12 MiB together, and the largest response to a write has 8 MiB.
+/// The values have 12 MiB together.
 const KEYS: usize = 48;
 const VALUE_BYTES: usize = MIB / 4;
-/// With these the values have 60 MiB, which cannot be in memory twice.
-const LARGE_VALUE_BYTES: usize = 5 * MIB / 4;
+/// With these the values have 96 MiB, which is all that the limit leaves to the process.
+const LARGE_VALUE_BYTES: usize = 2 * MIB;
 
 fn key(number: usize) -> String {
     format!("k{number:02}")
@@ -30,7 +31,11 @@ async fn start() -> (Server, Session) {
 }
 
 async fn start_with(value_bytes: usize) -> (Server, Session) {
-    let server = Server::start_with(&Kind::Ours, "http", &["--memory-limit=128MiB"]);
+    let server = Server::start_with(
+        &Kind::Ours,
+        "http",
+        &["--memory-limit=128MiB", "--max-request-bytes=3000000"],
+    );
     let mut session = Session::connect(&server.url()).await;
     let value = "v".repeat(value_bytes);
     fill(&mut session, KEYS, |number| put_request(&key(number), &value)).await;
@@ -60,12 +65,6 @@ async fn error<T>(call: impl Future<Output = Result<T, Status>>) -> String {
     assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
     assert!(status.message().contains("request fewer keys at a time"), "{status}");
     status.message().to_owned()
-}
-
-fn assert_within_limit(server: &Server) {
-    // The code of an unoptimized program is no part of what is tested.
-    let taken = peak(server).saturating_sub(server.process.memory("RssFile"));
-    assert!(taken < 128 * MIB, "{} MiB", taken / MIB);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -100,7 +99,7 @@ async fn what_cannot_fit_is_refused_and_an_error_says_whether_it_was_written() {
     let message = error(kv.txn(writing_txn(vec![filtered]))).await;
     assert!(message.contains("was applied at revision 50"), "{message}");
     assert_eq!(session.value("x").await, "written");
-    assert_within_limit(&server);
+    assert_within(&server, 128);
 }
 
 /// The API server lists in pages of 10,000 keys, and several may start at once.
@@ -122,6 +121,29 @@ async fn kubernetes_lists_62_megabytes_of_secrets_in_512_mebibytes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_response_that_could_not_be_in_memory_twice_is_served_in_every_form() {
+    const SMALL_KEYS: usize = 12_000;
+    let server = start_within(256);
+    let mut session = Session::connect(&server.url()).await;
+    let value = "v".repeat(10_000);
+    for batch in 0..SMALL_KEYS / 100 {
+        let put = |key| Request::RequestPut(put_request(&format!("k{key}/{batch}"), &value));
+        session.kv.txn(txn((0..100).map(put))).await.unwrap();
+    }
+    let mut kv = session.kv.max_decoding_message_size(usize::MAX);
+    let sorted = RangeRequest { sort_target: SortTarget::Value.into(), ..prefix("k") };
+    for request in [prefix("k"), sorted] {
+        assert_eq!(kv.range(request).await.unwrap().into_inner().kvs.len(), SMALL_KEYS);
+    }
+    let response = kv.txn(txn([Request::RequestRange(prefix("k"))])).await.unwrap();
+    assert!(response.get_ref().encoded_len() > SMALL_KEYS * value.len());
+    let json = post(server.address(), "/v3/kv/range", &[], r#"{"key":"aw==","range_end":"bA=="}"#);
+    assert!(json.body.len() > SMALL_KEYS * value.len() && json.body.ends_with(r#""12000"}"#));
+    assert_no_refusal(server.address());
+    assert_within(&server, 256);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn requests_that_fit_alone_take_turns() {
     let (server, session) = start().await;
     let calls = (0..16).map(|number| {
@@ -139,11 +161,11 @@ async fn requests_that_fit_alone_take_turns() {
     let put = async |_| session.kv.clone().put(invalid.clone()).await.unwrap_err().code();
     assert_eq!(within("a burst", join_all((0..60).map(put))).await, [Code::InvalidArgument; 60]);
     assert_no_refusal(server.address());
-    assert_within_limit(&server);
+    assert_within(&server, 128);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn watchers_catch_up_and_get_more_previous_values_than_a_response_may_have() {
+async fn watchers_catch_up_and_get_more_previous_values_than_their_queues_hold() {
     let (server, mut session) = start().await;
     let mut streams: Vec<_> = (0..6).map(|_| session.watch()).collect();
     let catching_up = streams.iter_mut().enumerate().map(|(number, stream)| async move {
@@ -174,5 +196,5 @@ async fn watchers_catch_up_and_get_more_previous_values_than_a_response_may_have
     });
     assert_eq!(join_all(deletions).await, [KEYS * VALUE_BYTES; 6]);
     assert_no_refusal(server.address());
-    assert_within_limit(&server);
+    assert_within(&server, 128);
 }

@@ -5,7 +5,7 @@ use etcd::proto::etcdserverpb::watch_request::RequestUnion;
 use etcd::proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 
 use super::raw::Raw;
-use super::{MIB, Neighbour, framed, peak, start_large};
+use super::{MIB, Neighbour, assert_within, framed, peak, start_large, start_within};
 use crate::support::session::{Session, WatchSession, put_request};
 
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
@@ -47,10 +47,9 @@ async fn ten_thousand_watchers_on_a_stream_and_a_thousand_streams_are_ordinary()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn watchers_are_bounded_per_connection_and_the_refusal_names_the_bound() {
-    let server = start_large(&[]);
+async fn watchers_are_refused_only_in_a_short_pool_and_the_refusal_says_what_holds_it() {
+    let server = start_within(256);
     let neighbour = Neighbour::start(&server).await;
-    let before = peak(&server);
     let mut session = Session::connect(&server.url()).await;
     let mut refused = Vec::new();
     let mut streams: Vec<_> = (0..6).map(|_| session.watch()).collect();
@@ -64,11 +63,17 @@ async fn watchers_are_bounded_per_connection_and_the_refusal_names_the_bound() {
         refused.extend(create_all(stream, keys).await);
     }
     assert!(!refused.is_empty(), "144 MiB of keys were taken");
-    let expected = "mvcc: the calls of this connection hold all of the 134217728 bytes it may use";
-    assert!(refused.iter().all(|reason| reason == expected), "{}", refused[0]);
-    let taken = peak(&server).saturating_sub(before);
-    assert!(taken < (128 + 64) * MIB, "{} MiB", taken / MIB);
-    // Another connection has its own memory limit.
+    assert!(refused.len() < 1000, "only {} watchers were taken", 2400 - refused.len());
+    for part in
+        ["mvcc: the server is short of memory", "watchers and open calls hold", "--memory-limit"]
+    {
+        assert!(refused.iter().all(|reason| reason.contains(part)), "{}", refused[0]);
+    }
+    let held = server.metric("etcd_rs_client_memory_used_bytes{holder=\"watchers_and_calls\"}");
+    assert!(held > server.metric("etcd_rs_client_memory_pool_bytes") / 2.0, "no alert would fire");
+    assert_within(&server, 256);
+    session.kv.put(put_request("own", &"v".repeat(MIB))).await.unwrap();
+    // The connection has left a part to others.
     let mut other = Session::connect(&server.url()).await;
     let mut stream = other.watch();
     stream.send(create("mine")).await;

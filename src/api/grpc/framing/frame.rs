@@ -17,7 +17,7 @@ use super::encoding::{Encoding, MAX_RATIO, STEP, gunzip};
 use crate::errors;
 use crate::stall::StallTimer;
 use etcd_base::types::method::Method;
-use etcd_net::transport::{Account, Full, Purpose, Reservation, Reserver};
+use etcd_net::transport::{Account, Purpose, Reservation, Reserver};
 
 /// Messages up to this size are covered by the memory charge of their call.
 const COVERED: usize = 1024;
@@ -100,9 +100,9 @@ impl<B> Frames<B> {
         max_ops: usize,
     ) -> Result<(), Status> {
         let bytes = decoded_size(method, message, max_ops)?;
-        let max = Purpose::Decoded.limits().connection;
+        let max = self.memory.account.max_reservation(Purpose::Decoded);
         if bytes > max {
-            return Err(errors::memory_full(Full::Connection(max)));
+            return Err(errors::response_exceeds_memory(max));
         }
         if bytes > COVERED {
             self.decoded = Some(self.memory.account.reserve(Purpose::Decoded, bytes).await);

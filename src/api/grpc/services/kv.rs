@@ -20,7 +20,7 @@ use crate::grpc::framing::frame;
 use crate::grpc::framing::stream::Yield;
 use crate::grpc::identity::CallCredentials;
 use crate::grpc::large_responses;
-use crate::grpc::large_responses::{WithHeader, guaranteed_response_bytes, run_within_budget};
+use crate::grpc::large_responses::{WithHeader, run_within_budget};
 use crate::grpc::propose::{mismatch, propose};
 use crate::metrics::Read;
 use crate::{check, errors, header};
@@ -108,10 +108,10 @@ fn is_streamable_order(request: &RangeRequest) -> bool {
 async fn read_sorted(caller: &WaitingCaller, request: RangeRequest) -> Result<RangeChunk, Status> {
     let WaitingCaller { shared, account, .. } = caller;
     let reader = shared.backend.reader.clone();
-    let max_bytes = MAX_SORTED_BYTES.min(guaranteed_response_bytes());
-    let read = move |_: &Reservation| reader.range_within(&request, max_bytes);
+    // The keys and their encoding are in memory together.
+    let read = move |reserved: &Reservation| reader.range_within(&request, reserved.bytes() / 2);
     let (read, reserved) =
-        run_within_budget(account, FairShare::current(), max_bytes, read).await?;
+        run_within_budget(account, FairShare::current(), 2 * MAX_SORTED_BYTES, read).await?;
     match read {
         Err(ReadError::TooLarge(_)) => Err(errors::no_sorted_stream()),
         read => {
@@ -176,24 +176,24 @@ pub(crate) async fn delete_range(
 /// applying.
 async fn write(caller: &WaitingCaller, op: Op) -> Result<Encoded, Status> {
     let WaitingCaller { shared, credentials, .. } = caller;
-    let mut reserved = write_admission::admit(caller, &op).await?;
+    let reserved = write_admission::admit(caller, &op).await?;
     let Outcome { revision, result, late, .. } = propose(&shared.backend, credentials, op).await?;
     let response = result.map_err(errors::of_apply)?;
     if late.is_empty() {
         let encoded = large_responses::encode(&shared.backend, Ok(Written { response, revision }))?;
         return Ok(write_admission::hold(encoded, revision, reserved));
     }
-    if let Some(reserved) = &mut reserved {
-        // Only a transaction can have parts that are read already.
-        reserved.shrink(if let Response::Txn(txn) = &response { txn.encoded_len() } else { 0 });
-    }
+    // Only a transaction can have parts that are read already. They become a charge, because no
+    // response may wait for memory that is freed only after a later one.
+    let early = if let Response::Txn(txn) = &response { txn.encoded_len() } else { 0 };
+    let lost = |error| errors::applied_without_response(revision, &error);
+    let _early = caller.account.charge_call(early).map_err(errors::memory_full).map_err(lost)?;
+    drop(reserved);
     let read = move |reader: &Reader, max_bytes| {
         let response = reader.complete(&response, &late, max_bytes)?;
         Ok(Written { response, revision })
     };
-    large_responses::read_large(caller, read)
-        .await
-        .map_err(|error| errors::applied_without_response(revision, &error))
+    large_responses::read_large(caller, read).await.map_err(lost)
 }
 
 struct Written {

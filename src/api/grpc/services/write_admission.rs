@@ -8,10 +8,10 @@ use super::kv::wait_until_current;
 use crate::errors;
 use crate::grpc::call::WaitingCaller;
 use crate::grpc::framing::body::Encoded;
-use crate::grpc::large_responses::{guaranteed_response_bytes, too_large};
+use crate::grpc::large_responses::{MAX_RESPONSE_BYTES, too_large};
 use crate::grpc::propose::check_write;
 use etcd_base::tasks::blocking::run_blocking;
-use etcd_net::transport::{Purpose, Reservation};
+use etcd_net::transport::{Account, Purpose, Reservation};
 use etcd_proto::internal::request::Op;
 use etcd_state::{Demand, INLINE_READ_BYTES};
 
@@ -24,7 +24,7 @@ pub(super) async fn admit(caller: &WaitingCaller, op: &Op) -> Result<Option<Rese
     if bytes <= CHARGED_BYTES {
         return Ok(None);
     }
-    if bytes > guaranteed_response_bytes() {
+    if bytes > max_response_bytes(&caller.account) {
         // Boxed, so that the rare check does not enlarge the future of every write.
         Box::pin(check_size(caller, op)).await?;
     }
@@ -33,15 +33,19 @@ pub(super) async fn admit(caller: &WaitingCaller, op: &Op) -> Result<Option<Rese
 
 /// Keeps a response in the memory from [`admit`], unless it is far larger than expected.
 pub(super) fn hold(response: Bytes, revision: i64, reserved: Option<Reservation>) -> Encoded {
-    let needed = || response.len().min(Purpose::SmallResponse.limits().connection);
-    match reserved.filter(|reserved| 2 * reserved.bytes() >= needed()) {
+    match reserved.filter(|reserved| 2 * reserved.bytes() >= response.len()) {
         Some(reserved) => Encoded::reserved(response, reserved),
         None => Encoded::Applied(response, revision),
     }
 }
 
-/// Refuses a write whose response may not fit: memory that is free now may be gone once the write is
-/// applied. That reveals a size, so the permissions come first.
+/// A write counts on half of what a read may have: memory that is free now may be gone once the
+/// write is applied.
+fn max_response_bytes(account: &Account) -> usize {
+    MAX_RESPONSE_BYTES.min(account.largest_response() / 2)
+}
+
+/// Refuses a write whose response may not fit. That reveals a size, so the permissions come first.
 async fn check_size(caller: &WaitingCaller, op: &Op) -> Result<(), Status> {
     let WaitingCaller { shared, credentials, .. } = caller;
     check_write(&shared.backend, op).await?;
@@ -50,9 +54,15 @@ async fn check_size(caller: &WaitingCaller, op: &Op) -> Result<(), Status> {
     let reader = shared.backend.reader.clone();
     let op = op.clone();
     let bytes = run_blocking(move || reader.min_response_bytes(&op)).await;
-    if bytes.map_err(|error| errors::internal(&error))? > guaranteed_response_bytes() {
+    let bytes = bytes.map_err(|error| errors::internal(&error))?;
+    if bytes > max_response_bytes(&caller.account) {
+        let account = caller.account.clone();
+        run_blocking(move || account.make_room()).await.map_err(|it| errors::internal(&it))?;
+    }
+    let max_bytes = max_response_bytes(&caller.account);
+    if bytes > max_bytes {
         admitted.recheck(&shared.backend)?;
-        return Err(errors::not_applied(&too_large(guaranteed_response_bytes())));
+        return Err(errors::not_applied(&too_large(max_bytes)));
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ use prost::Message;
 use super::*;
 use crate::grpc::framing::frame;
 use crate::grpc::identity::CallCredentials;
-use etcd_net::transport::{Account, Memory, MemoryLimits, Purpose};
+use etcd_net::transport::{Account, Purpose};
 use etcd_proto::etcdserverpb::{
     AuthEnableRequest, AuthUserAddRequest, AuthUserChangePasswordRequest, AuthUserGrantRoleRequest,
 };
@@ -37,7 +37,7 @@ async fn call(
 async fn a_read_waits_for_memory_and_holds_it_until_its_response_is_dropped() {
     let member = Member::start().await;
     member.put("k", &"v".repeat(1 << 20)).await;
-    let account = Memory::default().account();
+    let account = Account::with_room(64 << 20);
     let request = range("k", "l");
     for method in ["Range", "RangeStream"] {
         let all = account.reserve(Purpose::SmallResponse, usize::MAX).await;
@@ -66,8 +66,7 @@ async fn a_read_waits_for_memory_and_holds_it_until_its_response_is_dropped() {
 async fn a_write_without_memory_for_its_response_is_reported_as_applied() {
     let member = Member::start().await;
     member.put("k", &"v".repeat(15 << 10)).await;
-    let limits = MemoryLimits { connection: 8 << 10, ..MemoryLimits::default() };
-    let account = Memory::new(limits).account();
+    let account = Account::with_room(8 << 10);
     let put = PutRequest { key: "k".into(), prev_kv: true, ..Default::default() };
     let response = call(&member, "Put", &put, account).await;
     let lost = Status::from_header_map(response.headers()).unwrap();

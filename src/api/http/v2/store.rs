@@ -30,7 +30,6 @@ use etcd_proto::internal::request::Op;
 use etcd_state::membership::TRIM_V2_LEVEL;
 use etcd_state::{ReadError, Response, quota};
 
-const MAX_RESPONSE_BYTES: usize = 16 << 20;
 /// Poll interval of a v2 write that waits for old v2 history to be deleted to free quota.
 const TRIM_POLL: Duration = Duration::from_millis(10);
 
@@ -52,7 +51,7 @@ pub(super) struct Lookup {
 }
 
 pub(super) fn max_response_bytes() -> usize {
-    MAX_RESPONSE_BYTES.min(shares().clients.largest_response / 4)
+    shares().v2_response
 }
 
 impl Store {

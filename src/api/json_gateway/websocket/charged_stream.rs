@@ -72,12 +72,10 @@ mod tests {
     use tokio::io::AsyncReadExt;
 
     use super::*;
-    use etcd_net::transport::{Memory, MemoryLimits};
 
     #[tokio::test]
     async fn a_message_that_never_ends_is_charged_until_there_is_no_room() {
-        let limits = MemoryLimits { connection: 100, granted: 0, total: 100 };
-        let account = Memory::new(limits).account();
+        let account = Account::with_room(100);
         let (mut stream, held) =
             ChargedStream::of(tokio::io::repeat(1).take(1000), &account).unwrap();
         let mut bytes = [0; 60];

@@ -1,15 +1,18 @@
-//! Bounds the memory that clients can make the server hold, per connection and in total.
+//! Bounds the memory that clients can make the server hold.
 //!
 //! Messages in transit wait for a [`Reservation`]. What a client keeps for as long as it likes, such
-//! as calls and watchers, would wait in vain, so it gets a [`Charge`] or is refused. The first bytes
-//! of each connection are always granted, so that no connection can starve the others, and an idle
-//! connection holds nothing.
+//! as calls and watchers, would wait in vain, so it gets a [`Charge`] or is refused. Both come from
+//! one pool. The first bytes of each connection are always granted, so that no connection can
+//! starve the others, and small requests do not touch the pool.
 
+mod pool;
 mod reservation;
+mod sizing;
 mod slow_client;
 
+use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
@@ -17,102 +20,109 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use etcd_base::memory::{ClientShares, Shares, shares};
-use reservation::{Allowance, Budget};
+use etcd_base::memory::shares;
+use etcd_base::types::byte_size::byte_size;
+use pool::Pool;
+use reservation::Allowance;
 pub use reservation::{Purpose, Reservation};
 pub(super) use slow_client::SLOW_READER;
 
-/// Memory limits, in bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct MemoryLimits {
-    pub connection: usize,
-    /// Bytes of memory that every connection may use even when the `total` limit is exhausted.
-    pub granted: usize,
-    /// The memory limit for all connections together, beyond the bytes guaranteed to each.
-    pub total: usize,
-}
+/// The bytes that a connection is granted for charges and for each small purpose. The first
+/// suffices for lease renewals and a health check. The second holds 60 calls, more than a normal
+/// client has pending.
+const MIN_GRANTED: usize = 16 << 10;
+const MAX_GRANTED: usize = 256 << 10;
 
-impl MemoryLimits {
-    /// The limits of charges. 128 MiB hold 250,000 watchers, far above normal use. The guaranteed
-    /// 256 KiB hold 60 calls, more than a normal client has pending.
-    fn of_charges(shares: &ClientShares) -> Self {
-        let total = shares.accounts;
-        Self { connection: (total / 4 * 3).min(128 << 20), granted: 256 << 10, total }
-    }
-}
-
-impl Default for MemoryLimits {
-    fn default() -> Self {
-        Self::of_charges(&shares().clients)
-    }
-}
-
-/// The memory budget of all connections; clones share it.
-#[derive(Clone, Debug, Default)]
+/// The memory pool of all connections; clones share it. Its size is fixed until [`Self::follow`].
+#[derive(Clone, Debug)]
 pub struct Memory {
     pool: Arc<Pool>,
 }
 
-#[derive(Debug)]
-struct Pool {
-    limits: MemoryLimits,
-    free: AtomicUsize,
-    budgets: [Budget; Purpose::ALL.len()],
-}
-
-impl Default for Pool {
+impl Default for Memory {
     fn default() -> Self {
-        Self::new(MemoryLimits::default(), &shares().clients)
-    }
-}
-
-impl Pool {
-    fn new(limits: MemoryLimits, shares: &ClientShares) -> Self {
-        Self {
-            limits,
-            free: AtomicUsize::new(limits.total),
-            budgets: Purpose::ALL.map(|purpose| Budget::new(purpose.limits_within(shares))),
-        }
-    }
-
-    /// How many of a connection's `held` bytes count against the total limit.
-    fn counted(&self, held: usize) -> usize {
-        held.saturating_sub(self.limits.granted)
+        Self::of_size(shares().fixed_pool)
     }
 }
 
 impl Memory {
-    pub fn new(limits: MemoryLimits) -> Self {
-        Self { pool: Arc::new(Pool::new(limits, &shares().clients)) }
+    pub fn of_size(bytes: usize) -> Self {
+        Self { pool: Pool::new(bytes) }
     }
 
-    /// The budgets of the peer port, which do not shrink with the member's memory: a member must
-    /// accept what a larger one replicates.
+    /// The pool of the peer port, which clients cannot fill. It does not shrink with the member's
+    /// memory: a member must accept what a larger one replicates.
     pub fn for_peers() -> Self {
-        let shares = Shares::of(u64::MAX).clients;
-        Self { pool: Arc::new(Pool::new(MemoryLimits::of_charges(&shares), &shares)) }
+        Self::of_size(4 << 30)
     }
 
+    /// An account that is not itself counted as a connection.
     pub fn account(&self) -> Account {
-        let inner = Inner {
+        Account { inner: Arc::new(self.inner(self.granted())) }
+    }
+
+    /// The account of a new connection, unless long-lived state has filled the pool.
+    pub(super) fn open(&self) -> Result<Account, Full> {
+        self.pool.update(|state| {
+            if !state.has_room_for_connection() {
+                return Err(state.full(0));
+            }
+            state.connections += 1;
+            Ok(())
+        })?;
+        let mut inner = self.inner(self.granted());
+        inner.is_counted = true;
+        Ok(Account { inner: Arc::new(inner) })
+    }
+
+    /// The grants come from the margin of the limit, so they shrink as connections multiply.
+    fn granted(&self) -> usize {
+        (self.pool.hints.part.load(Relaxed) / 64).clamp(MIN_GRANTED, MAX_GRANTED)
+    }
+
+    fn inner(&self, granted: usize) -> Inner {
+        let allowance = |it: Purpose| Allowance::new(if it.is_bulk() { 0 } else { granted });
+        Inner {
             pool: Arc::clone(&self.pool),
+            is_counted: false,
+            granted,
             held: Mutex::new(0),
-            calls: AtomicUsize::new(0),
-            allowances: self.pool.budgets.each_ref().map(Allowance::new),
+            allowances: Purpose::ALL.map(allowance),
             began_sending: Notify::new(),
             eviction: Notify::new(),
-        };
-        Account { inner: Arc::new(inner) }
+        }
     }
 }
 
-/// The memory limit that a charge would exceed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Full {
-    #[error("the calls of this connection hold all of the {0} bytes it may use")]
-    Connection(usize),
-    #[error("all connections together hold all of the {0} bytes kept for them")]
-    Total(usize),
+/// The pool has no room for something that cannot wait. The fields say what holds it, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Full {
+    size: usize,
+    charged: usize,
+    connections: usize,
+    requests: usize,
+    responses: usize,
+    own: usize,
+}
+
+impl std::error::Error for Full {}
+
+impl fmt::Display for Full {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let size = |bytes: usize| byte_size(bytes as u64);
+        write!(
+            formatter,
+            "the server is short of memory: of the {} for clients, watchers and open calls hold \
+             {}, connections {}, requests {} and responses {}, and this connection holds {}; \
+             close what is not needed, or give the server more memory (see --memory-limit)",
+            size(self.size),
+            size(self.charged),
+            size(self.connections),
+            size(self.requests),
+            size(self.responses),
+            size(self.own),
+        )
+    }
 }
 
 /// The memory charged to one connection; clones share it.
@@ -121,30 +131,42 @@ pub struct Account {
     inner: Arc<Inner>,
 }
 
-#[derive(Debug)]
 struct Inner {
     pool: Arc<Pool>,
+    /// Whether the pool counts this as a connection.
+    is_counted: bool,
+    granted: usize,
     held: Mutex<usize>,
-    /// The part of `held` that is exempt from the connection's limit.
-    calls: AtomicUsize,
     allowances: [Allowance; Purpose::ALL.len()],
     began_sending: Notify,
     eviction: Notify,
 }
 
+/// Leaves out the pool, whose queues lead back to the account.
+impl fmt::Debug for Inner {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Account").field("held", &self.held).finish_non_exhaustive()
+    }
+}
+
 impl Account {
-    /// Charges `bytes` to the connection until the result is dropped.
-    pub fn charge(&self, bytes: usize) -> Result<Charge, Full> {
-        self.inner.take(bytes, self.inner.pool.limits.connection)?;
-        Ok(Charge { inner: Arc::clone(&self.inner), bytes, exempt: 0 })
+    /// An account without grants, which is alone in a pool of `bytes`.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn with_room(bytes: usize) -> Self {
+        Self { inner: Arc::new(Memory::of_size(bytes).inner(0)) }
     }
 
-    /// Charges the fixed cost of a call. It counts only against the total, because HTTP/2's limit
-    /// on streams bounds a connection's calls, and clients wait for that.
+    /// Charges `bytes` to the connection until the result is dropped.
+    pub fn charge(&self, bytes: usize) -> Result<Charge, Full> {
+        self.inner.take(bytes, false)?;
+        Ok(Charge { inner: Arc::clone(&self.inner), bytes })
+    }
+
+    /// Charges the fixed cost of a call. That may exceed the connection's fair part, so that a
+    /// client with too many watchers can still write and renew its leases.
     pub fn charge_call(&self, bytes: usize) -> Result<Charge, Full> {
-        self.inner.take(bytes, usize::MAX)?;
-        self.inner.calls.fetch_add(bytes, Ordering::Relaxed);
-        Ok(Charge { inner: Arc::clone(&self.inner), bytes, exempt: bytes })
+        self.inner.take(bytes, true)?;
+        Ok(Charge { inner: Arc::clone(&self.inner), bytes })
     }
 
     pub fn held(&self) -> usize {
@@ -153,19 +175,24 @@ impl Account {
 }
 
 impl Inner {
-    fn take(&self, bytes: usize, limit: usize) -> Result<(), Full> {
-        let limits = self.pool.limits;
+    /// How many of `held` bytes the pool counts. It counts in steps, which spares its lock.
+    fn counted(&self, held: usize) -> usize {
+        let step = (self.granted / 4).max(1);
+        held.saturating_sub(self.granted).div_ceil(step).saturating_mul(step)
+    }
+
+    fn take(&self, bytes: usize, is_call: bool) -> Result<(), Full> {
         let mut held = self.held.lock();
         let after = held.saturating_add(bytes);
-        if after.saturating_sub(self.calls.load(Ordering::Relaxed)) > limit {
-            return Err(Full::Connection(limit));
-        }
-        let more = self.pool.counted(after) - self.pool.counted(*held);
-        let take = |free: usize| free.checked_sub(more);
-        if more > 0
-            && self.pool.free.fetch_update(Ordering::SeqCst, Ordering::SeqCst, take).is_err()
-        {
-            return Err(Full::Total(limits.total));
+        let more = self.counted(after) - self.counted(*held);
+        if more > 0 {
+            self.pool.update(|state| {
+                if !state.has_room_for_charge(more, after, is_call) {
+                    return Err(state.full(*held));
+                }
+                state.charged += more;
+                Ok(())
+            })?;
         }
         *held = after;
         Ok(())
@@ -174,11 +201,19 @@ impl Inner {
     fn release(&self, bytes: usize) {
         let mut held = self.held.lock();
         let after = held.saturating_sub(bytes);
-        let less = self.pool.counted(*held) - self.pool.counted(after);
+        let less = self.counted(*held) - self.counted(after);
         if less > 0 {
-            self.pool.free.fetch_add(less, Ordering::SeqCst);
+            self.pool.update(|state| state.charged -= less);
         }
         *held = after;
+    }
+}
+
+impl Drop for Inner {
+    fn drop(&mut self) {
+        if self.is_counted {
+            self.pool.update(|state| state.connections -= 1);
+        }
     }
 }
 
@@ -187,8 +222,6 @@ impl Inner {
 pub struct Charge {
     inner: Arc<Inner>,
     bytes: usize,
-    /// The bytes from [`Account::charge_call`]; they move with the last part of the charge.
-    exempt: usize,
 }
 
 impl Charge {
@@ -196,12 +229,17 @@ impl Charge {
         self.bytes
     }
 
+    /// The present size of the pool that this is charged to.
+    pub fn pool_size(&self) -> usize {
+        self.inner.pool.hints.size.load(Relaxed)
+    }
+
     /// Changes the number of bytes charged to the connection. Growing can fail and then changes
     /// nothing; shrinking cannot fail.
     pub fn resize(&mut self, bytes: usize) -> Result<(), Full> {
         match bytes.checked_sub(self.bytes) {
             Some(0) => {}
-            Some(more) => self.inner.take(more, self.inner.pool.limits.connection)?,
+            Some(more) => self.inner.take(more, false)?,
             None => self.inner.release(self.bytes - bytes),
         }
         self.bytes = bytes;
@@ -212,8 +250,7 @@ impl Charge {
     pub fn split(&mut self, bytes: usize) -> Self {
         let bytes = bytes.min(self.bytes);
         self.bytes -= bytes;
-        let exempt = if self.bytes == 0 { std::mem::take(&mut self.exempt) } else { 0 };
-        Self { inner: Arc::clone(&self.inner), bytes, exempt }
+        Self { inner: Arc::clone(&self.inner), bytes }
     }
 }
 
@@ -221,9 +258,6 @@ impl Drop for Charge {
     fn drop(&mut self) {
         if self.bytes > 0 {
             self.inner.release(self.bytes);
-        }
-        if self.exempt > 0 {
-            self.inner.calls.fetch_sub(self.exempt, Ordering::Relaxed);
         }
     }
 }
@@ -282,50 +316,4 @@ pub fn charged(bytes: Bytes, memory: impl Send + 'static) -> Bytes {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const LIMITS: MemoryLimits = MemoryLimits { connection: 100, granted: 10, total: 150 };
-
-    #[test]
-    fn connection_and_total_limits_are_enforced() {
-        let memory = Memory::new(LIMITS);
-        let first = memory.account();
-        let second = memory.account();
-        let third = memory.account();
-        let mut held = first.charge(100).unwrap();
-        assert_eq!(first.charge(1).unwrap_err(), Full::Connection(100));
-        // Each connection is guaranteed 10 bytes. The first uses 90 of 150 shared, leaving 60.
-        assert_eq!(second.charge(71).unwrap_err(), Full::Total(150));
-        let rest = second.charge(70).unwrap();
-        assert!(third.charge(11).is_err());
-        let granted = third.charge(10).unwrap();
-        held.resize(20).unwrap();
-        assert_eq!((first.held(), held.bytes()), (20, 20));
-        assert!(third.charge(80).is_ok());
-        drop((held, rest, granted));
-        assert_eq!(memory.pool.free.load(Ordering::Acquire), 150);
-    }
-
-    #[test]
-    fn parts_of_a_charge_are_given_back_one_by_one() {
-        let account = Memory::new(LIMITS).account();
-        let mut whole = account.charge(50).unwrap();
-        let part = whole.split(30);
-        assert_eq!((whole.bytes(), part.bytes(), whole.split(99).bytes()), (20, 30, 20));
-        assert_eq!(account.held(), 30);
-        drop(part);
-        assert_eq!(account.held(), 0);
-    }
-
-    #[test]
-    fn calls_count_against_the_total_only() {
-        let account = Memory::new(LIMITS).account();
-        let call = account.charge_call(40).unwrap().split(usize::MAX);
-        let _all = account.charge(100).unwrap();
-        assert!(account.charge_call(20).is_ok());
-        assert_eq!(account.charge_call(21).unwrap_err(), Full::Total(150));
-        drop(call);
-        assert_eq!(account.charge(1).unwrap_err(), Full::Connection(100));
-    }
-}
+mod tests;

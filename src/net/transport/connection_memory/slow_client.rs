@@ -35,7 +35,7 @@ impl Account {
     pub(in crate::transport) async fn until_stalled(&self) {
         loop {
             let before = Purpose::ALL.map(|purpose| {
-                let (allowance, _) = self.budget(purpose);
+                let allowance = self.allowance(purpose);
                 let is_sending = allowance.sending.load(Relaxed) > 0;
                 is_sending.then(|| (purpose, allowance.progress.load(Relaxed)))
             });
@@ -65,27 +65,27 @@ impl Account {
     }
 
     fn blocks(&self, purpose: Purpose, progress_before: usize) -> bool {
-        let (allowance, budget) = self.budget(purpose);
+        let allowance = self.allowance(purpose);
         // A client may leave its own streams unread for any time: watchers catch up from history.
         let own = if purpose == Purpose::Stream { 0 } else { allowance.waiting.load(Relaxed) };
         allowance.progress.load(Relaxed).wrapping_sub(progress_before) < MIN_PROGRESS
-            && own + budget.waiting.load(Relaxed) > 0
+            && (own > 0 || self.inner.pool.state.lock().is_wanted(purpose))
     }
 
     /// Records that `bytes` of a request have arrived.
     pub fn count_received(&self, bytes: usize) {
-        self.budget(Purpose::Request).0.progress.fetch_add(bytes, Relaxed);
+        self.allowance(Purpose::Request).progress.fetch_add(bytes, Relaxed);
     }
 
     /// Resolves when a request that is arriving has to end, to free its memory for one that waits.
     pub async fn until_sending_too_slowly(self) {
-        let (allowance, budget) = self.budget(Purpose::Request);
+        let allowance = self.allowance(Purpose::Request);
         loop {
             let before = allowance.progress.load(Relaxed);
             sleep(PERIOD).await;
             if allowance.progress.load(Relaxed).wrapping_sub(before) < MIN_PROGRESS
-                && self.reserved(Purpose::Request) > Purpose::Request.limits().granted
-                && budget.waiting.load(Relaxed) > 0
+                && self.has_admitted_requests()
+                && self.inner.pool.state.lock().is_wanted(Purpose::Request)
             {
                 return;
             }

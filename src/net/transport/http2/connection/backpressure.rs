@@ -13,12 +13,15 @@ use tokio::time::{Sleep, sleep};
 use crate::transport::{Account, Purpose};
 
 const MIN_WINDOW: usize = 16 << 10;
-/// The sum of a connection's shrunk windows is its limit for unread bytes divided by this. They also
-/// shrink while it has as much unread.
-const SHRUNK_DIVISOR: usize = 8;
+/// HTTP/2's default window, with which a client begins whatever the server says.
+const DEFAULT_WINDOW: usize = u16::MAX as usize;
+/// The sum of a connection's windows while its requests wait. They also shrink while it has as much
+/// unread.
+const WAITING_UNREAD: usize = 16 << 20;
 /// That sum while the memory for the unread bytes of all connections is scarce.
 const SCARCE_UNREAD: usize = 256 << 10;
-/// A pause also delays the connection's lease renewals, pings and cancellations.
+/// A pause also delays the connection's lease renewals, pings and cancellations, so it lasts longer
+/// only if requests would otherwise be refused.
 const MAX_PAUSE: Duration = Duration::from_secs(2);
 
 pub(super) struct Backpressure {
@@ -29,28 +32,30 @@ pub(super) struct Backpressure {
 }
 
 impl Backpressure {
-    /// The window of the handshake. One below HTTP/2's default is set afterwards, like any that shrinks.
-    pub(super) fn first_window(wide: u32) -> u32 {
-        wide.max(u16::MAX.into())
+    pub(super) fn new(wide: u32, account: &Account) -> Self {
+        // A window below HTTP/2's default is set afterwards, like any that shrinks.
+        let current = widest(account).min(wide as usize).max(DEFAULT_WINDOW) as u32;
+        Self { wide, current, pause: None }
     }
 
-    pub(super) fn new(wide: u32) -> Self {
-        Self { wide, current: Self::first_window(wide), pause: None }
+    pub(super) fn current(&self) -> u32 {
+        self.current
     }
 
     /// The stream window to send, if any, while `streams` request bodies arrive.
     pub(super) fn window(&self, account: &Account, streams: usize) -> Option<u32> {
-        let shrunk = account.max_unread() / SHRUNK_DIVISOR;
-        let max_unread = if self.current < self.wide { shrunk / 2 } else { shrunk };
+        let wide = widest(account).min(self.wide as usize);
+        let max_unread = WAITING_UNREAD / if (self.current as usize) < wide { 2 } else { 1 };
         let sum = if account.is_unread_scarce() {
             SCARCE_UNREAD
-        } else if account.has_waiting_requests() || account.reserved(Purpose::Unread) > max_unread {
-            shrunk
+        } else if account.waiting(Purpose::Request) > 0
+            || account.reserved(Purpose::Unread) > max_unread
+        {
+            WAITING_UNREAD
         } else {
             usize::MAX
         };
-        let each = (sum / streams.next_power_of_two()).max(MIN_WINDOW);
-        let size = u32::try_from(each).unwrap_or(u32::MAX).min(self.wide);
+        let size = (sum / streams.next_power_of_two()).max(MIN_WINDOW).min(wide) as u32;
         (size != self.current).then_some(size)
     }
 
@@ -61,12 +66,21 @@ impl Backpressure {
 
     /// Whether reading is paused. The task is woken when a request is admitted or the time is up.
     pub(super) fn is_paused(&mut self, account: &Account, context: &mut Context<'_>) -> bool {
-        if !account.has_waiting_requests() {
+        if account.waiting(Purpose::Request) == 0 {
             self.pause = None;
+            return false;
         }
-        account.should_pause() && {
-            let pause = self.pause.get_or_insert_with(|| Box::pin(sleep(MAX_PAUSE)));
-            pause.as_mut().poll(context).is_pending()
+        // Others wait for an admitted request to finish, so its connection is read.
+        if account.has_admitted_requests() || !account.is_unread_scarce() {
+            return false;
         }
+        let pause = self.pause.get_or_insert_with(|| Box::pin(sleep(MAX_PAUSE)));
+        pause.as_mut().poll(context).is_pending() || account.is_unread_critical()
     }
+}
+
+/// The window with which all connections can begin a request at once, and then wait without being
+/// refused.
+fn widest(account: &Account) -> usize {
+    (1 << (account.part() / 4).max(1).ilog2()).max(DEFAULT_WINDOW)
 }

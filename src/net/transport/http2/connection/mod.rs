@@ -88,7 +88,8 @@ impl Http2Connection {
         let (stream, pacer) = pace(PingPolicy::new(stream, ping_interval), MAX_BACKLOG);
         let last_stream = LastStream::default();
         let stream = RefusedStreams::new(stream, last_stream.clone());
-        let mut opening = pin!(builder(limits).handshake(stream));
+        let backpressure = Backpressure::new(limits.stream_window, &account);
+        let mut opening = pin!(builder(limits, backpressure.current()).handshake(stream));
         let protocol = poll_fn(|context| {
             let opened = opening.as_mut().poll(context);
             outbox.send(context);
@@ -106,7 +107,7 @@ impl Http2Connection {
             last_read,
             running,
             fillers: FuturesUnordered::new(),
-            backpressure: Backpressure::new(limits.stream_window),
+            backpressure,
             account,
             revocation: Revocation::default(),
             is_dismissed: false,
@@ -227,11 +228,11 @@ impl Http2Connection {
     }
 }
 
-fn builder(limits: &Limits) -> h2::server::Builder {
+fn builder(limits: &Limits, stream_window: u32) -> h2::server::Builder {
     let mut builder = h2::server::Builder::new();
     builder
         .max_concurrent_streams(limits.max_concurrent_streams.min(MAX_STREAMS))
-        .initial_window_size(Backpressure::first_window(limits.stream_window))
+        .initial_window_size(stream_window)
         .initial_connection_window_size(limits.connection_window)
         .max_frame_size(limits.max_frame)
         .max_send_buffer_size(limits.send_buffer)
