@@ -138,6 +138,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses more than 80 % of its open file limit"
           runbook: /usr/share/doc/etcd/docs/runbooks/requests-rejected.md
+      - alert: EtcdMemoryNearlyUsed
+        expr: >-
+          sum without (holder) (etcd_rs_client_memory_used_bytes{job="etcd", holder=~"watchers_and_calls|connections"})
+          / etcd_rs_client_memory_pool_bytes{job="etcd"} > 0.5
+          or etcd_rs_client_memory_pool_bytes{job="etcd"} / ignoring (source) etcd_rs_memory_limit_bytes{job="etcd"} < 0.15
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has little memory left for clients; run `etcdctl doctor`"
+          runbook: /usr/share/doc/etcd/docs/runbooks/requests-rejected.md
       - alert: EtcdRequestsFail
         expr: >-
           sum by (job, instance, grpc_method) (rate(grpc_server_handled_total{job="etcd", grpc_code=~"Unknown|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded"}[5m]))

@@ -6,6 +6,7 @@ use etcd::proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 
 use super::raw::Raw;
 use super::{MIB, Neighbour, assert_within, framed, peak, start_large, start_within};
+use crate::support::server::Kind;
 use crate::support::session::{Session, WatchSession, put_request};
 
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
@@ -71,6 +72,9 @@ async fn watchers_are_refused_only_in_a_short_pool_and_the_refusal_says_what_hol
     }
     let held = server.metric("etcd_rs_client_memory_used_bytes{holder=\"watchers_and_calls\"}");
     assert!(held > server.metric("etcd_rs_client_memory_pool_bytes") / 2.0, "no alert would fire");
+    let mut doctor = Kind::Ours.etcdctl(&server.url());
+    let report = String::from_utf8(doctor.arg("doctor").output().unwrap().stdout).unwrap();
+    assert!(report.contains("is nearly used up"), "{report}");
     assert_within(&server, 256);
     session.kv.put(put_request("own", &"v".repeat(MIB))).await.unwrap();
     // The connection has left a part to others.

@@ -206,6 +206,19 @@ tests:
       - {expr: *firing, eval_time: 3m}
       - {expr: *firing, eval_time: 7m, exp_samples: [{labels: '{alertname="EtcdStoreDamaged"}', value: 1}]}
       - {expr: *firing, eval_time: 15m, exp_samples: [{labels: '{alertname="EtcdStoreRepaired"}', value: 1}]}
+  - name: watchers fill the memory for clients, and later the index does
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd", instance="a"}', values: 1x60}
+      - {series: 'etcd_rs_memory_limit_bytes{job="etcd", instance="a", source="cgroup"}', values: 1000x60}
+      - {series: 'etcd_rs_client_memory_pool_bytes{job="etcd", instance="a"}', values: 800x44 125x15}
+      - {series: 'etcd_rs_client_memory_used_bytes{job="etcd", instance="a", holder="responses"}', values: 700x14 0x45}
+      - {series: 'etcd_rs_client_memory_used_bytes{job="etcd", instance="a", holder="watchers_and_calls"}', values: 0x14 450x14 0x30}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 14m}
+      - {expr: *firing, eval_time: 28m, exp_samples: [{labels: '{alertname="EtcdMemoryNearlyUsed"}', value: 1}]}
+      - {expr: *firing, eval_time: 40m}
+      - {expr: *firing, eval_time: 58m, exp_samples: [{labels: '{alertname="EtcdMemoryNearlyUsed"}', value: 1}]}
   - name: a member differs, and later a clone of another one starts
     interval: 1m
     input_series:

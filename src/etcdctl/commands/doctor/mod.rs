@@ -23,6 +23,7 @@ mod last_backup;
 mod logs;
 mod member_files;
 mod members;
+mod memory;
 mod names;
 mod other_clusters;
 mod peer_certificates;

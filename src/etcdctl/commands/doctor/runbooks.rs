@@ -28,7 +28,7 @@ pub(super) fn path(id: &str) -> String {
             "peer-connections.md"
         }
         "compact-near-quota" | "history" | "quota" => "quota-exceeded.md",
-        "alarm" | "clients-refused" | "frozen" => "requests-rejected.md",
+        "alarm" | "clients-refused" | "frozen" | "memory" => "requests-rejected.md",
         "disk-slow" | "standby" => "slow-cluster.md",
         "member-foreign" | "member-moved" | "not-a-member" | "other-cluster" => {
             "unexpected-member.md"

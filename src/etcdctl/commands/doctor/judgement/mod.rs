@@ -11,7 +11,7 @@ use super::service::{Examination, LocalService};
 use super::survey::{Probe, Survey};
 use super::{
     addresses, applications, backup_settings, clocks, data, forced_start, issuers, logs, members,
-    names, other_clusters, peer_port, pods, security, service_findings, standbys, storage,
+    memory, names, other_clusters, peer_port, pods, security, service_findings, standbys, storage,
 };
 use etcd_installation::Installation;
 
@@ -58,6 +58,7 @@ pub(super) fn judge(facts: &Facts) -> Report {
     standbys::check(survey, &mut report);
     addresses::check(survey, &mut report);
     storage::check(survey, &mut report);
+    memory::check(survey, &mut report);
     logs::check(survey, &mut report);
     peer_port::check(survey, &mut report);
     security::check(survey, facts.now + clocks::common_lead(survey) as f64, &mut report);
