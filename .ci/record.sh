@@ -28,7 +28,7 @@ record() { # STEP EXIT-CODE COMMIT LOG
   test | processes | searches | compat* | faults | fleet | upgrade | lives | seeds | hardened | imports)
     programs="debug${ETCD_SUBJECT_DIR:+ and those of ETCD_SUBJECT_DIR}"
     ;;
-  e2e | operations | conditions | packages | newcomer | fips) programs="debug" ;;
+  cgroups | e2e | operations | conditions | packages | newcomer | fips) programs="debug" ;;
   *) programs=$(sed -n 's/^PROGRAMS: //p' "$4" | tail -n 1) ;;
   esac
   .ci/evidence --step "$1" --code "$2" --version "$own_version" --commit "$3" --programs "$programs" --log "$4" "${recorded[@]}"

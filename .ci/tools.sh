@@ -152,6 +152,7 @@ get_clients() {
 fleet=$cache/clients/go-fleet
 get_fleet() { twice go -C tests/clients/go build -o "$fleet" ./fleet; }
 use_fleet() { need fleet "the fleet of Go clients cannot be built; install Go"; }
+get_memory_loads() { twice go -C tests/clients/go build -o "$cache/clients/go-memory" ./memory; }
 
 get_goreman() {
   have clients
