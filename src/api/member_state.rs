@@ -74,8 +74,13 @@ impl Backend {
     pub(super) async fn commit(&self) -> Result<(), String> {
         // A single member commits with only its own disk, so a fast disk is proof enough.
         let is_alone = self.node.status().is_leader && self.node.members().len() == 1;
-        if is_alone && self.disk.slow().is_none() {
-            return Ok(());
+        match self.disk.slow() {
+            None if is_alone => return Ok(()),
+            // Entries still commit, but each one only after its client has had a timeout.
+            Some(took) if took >= self.request_timeout() => {
+                return Err(String::from("a sync takes longer than the request timeout"));
+            }
+            _ => {}
         }
         self.node
             .check_commit()
