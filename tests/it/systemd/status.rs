@@ -124,11 +124,11 @@ async fn a_member_that_receives_a_snapshot_reports_it_and_extends_its_timeout() 
     cluster.kill(away);
 }
 
-/// One blocked loop or disk write stops the watchdog pings, while the rest of the server still
-/// responds.
+/// One blocked loop stops the watchdog pings, while the rest of the server still responds. A WAL
+/// that waits for its disk does not; `durability::faults` tests that.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stuck_loop_stops_the_watchdog_pings() {
-    for point in ["log-asked", "wal-written", "apply-committed"] {
+    for point in ["log-asked", "apply-committed"] {
         let manager = Manager::new();
         let path = manager.path();
         let stall = format!("{point}:20");
