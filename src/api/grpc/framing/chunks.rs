@@ -15,7 +15,7 @@ use tonic::Status;
 use super::body::CHUNK_BYTES;
 use super::stream::prefix;
 use etcd_proto::etcdserverpb::response_op::Response;
-use etcd_proto::etcdserverpb::{DeleteRangeResponse, RangeResponse, TxnResponse};
+use etcd_proto::etcdserverpb::{DeleteRangeResponse, PutResponse, RangeResponse, TxnResponse};
 use etcd_proto::mvccpb::KeyValue;
 use etcd_state::reader::RangeResult;
 
@@ -75,6 +75,12 @@ impl Chunks {
         self.parts.push_back(Part::Records(records.into_iter()));
         encoded.into_chunks().into_iter().for_each(|chunk| self.push_encoded(chunk));
         self.push_fields(&response);
+    }
+
+    /// The header is a part of its own, because the audit log reads it from the first chunk.
+    pub(crate) fn push_put(&mut self, mut put: PutResponse) {
+        self.push_fields(&PutResponse { header: put.header.take(), prev_kv: None });
+        self.push_fields(&put);
     }
 
     pub(crate) fn push_deletion(&mut self, mut deletion: DeleteRangeResponse) {

@@ -223,7 +223,7 @@ impl WithHeader for Written {
 
     fn into_chunks(self) -> Result<Chunks, Status> {
         match self.response {
-            Response::Put(put) => Chunks::of(|chunks| chunks.push_fields(&put)),
+            Response::Put(put) => Chunks::of(|chunks| chunks.push_put(put)),
             Response::DeleteRange(delete) => Chunks::of(|chunks| chunks.push_deletion(delete)),
             Response::Txn(txn) => txn.into_chunks(),
             _ => Err(mismatch()),

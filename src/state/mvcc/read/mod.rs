@@ -234,8 +234,14 @@ impl<'a> Plan<'a> {
 
     /// Applies the limit, and returns whether that removed anything.
     fn cut<T>(&self, items: &mut Vec<T>) -> bool {
-        let limit = self.limit.filter(|limit| items.len() > *limit);
-        limit.inspect(|limit| items.truncate(*limit)).is_some()
+        let Some(limit) = self.limit.filter(|limit| items.len() > *limit) else { return false };
+        let is_mostly_cut = items.len() / 2 > limit;
+        items.truncate(limit);
+        // The vector lives until the response is sent, when only its contents are accounted for.
+        if is_mostly_cut {
+            items.shrink_to_fit();
+        }
+        true
     }
 
     /// Encodes the keys at the current revision in key order, and sets `count` and `more`.
@@ -448,7 +454,7 @@ impl<'a> Plan<'a> {
 
     fn strip(&self, kvs: &mut [KeyValue]) {
         if self.request.keys_only {
-            kvs.iter_mut().for_each(|kv| kv.value = Bytes::new());
+            kvs.iter_mut().for_each(|kv| *kv = without_value(kv));
         }
     }
 }
