@@ -18,6 +18,8 @@ pub use shares::{Role, Shares};
 
 /// The time after which the limit of a cgroup is read again.
 const LIMIT_AGE: Duration = Duration::from_secs(1);
+/// The most that clients can count on while other programs fill the machine.
+const MAX_SHARED_FLOOR: u64 = 256 << 20;
 
 static SIZING: OnceLock<(Limit, Shares)> = OnceLock::new();
 
@@ -87,17 +89,27 @@ pub fn shares() -> &'static Shares {
 /// What the process leaves of its limit at one moment.
 #[derive(Clone, Copy, Debug)]
 pub struct Room {
-    limit: u64,
+    /// The bounds of the pool. The lower one lets a member serve whose index is too large.
+    min: u64,
+    max: u64,
     /// Negative if the process has grown into the margin.
     free: i64,
 }
 
 impl Room {
-    /// The size of the pool for clients, if `held` bytes of the process's memory are theirs. It is
-    /// an eighth of the limit at least, so that a member whose index is too large still serves.
+    /// A machine's memory is shared with other programs, whose use may be hidden from this process.
+    fn new(limit: Limit, free: i64, sees_machine: bool) -> Self {
+        let bytes = limit.bytes.max(MIN_LIMIT);
+        let is_shared = limit.source == Source::Machine;
+        let min = if is_shared { (bytes / 8).min(MAX_SHARED_FLOOR) } else { bytes / 8 };
+        let max = if is_shared && !sees_machine { bytes / 3 } else { usable(bytes) };
+        Self { min, max, free }
+    }
+
+    /// The size of the pool for clients, if `held` bytes of the process's memory are theirs.
     pub fn pool(self, held: usize) -> usize {
         let bytes = (held as u64).saturating_add_signed(self.free);
-        bytes.clamp(self.limit / 8, usable(self.limit)) as usize
+        bytes.clamp(self.min, self.max) as usize
     }
 
     pub fn is_exceeded(self) -> bool {
@@ -115,12 +127,13 @@ fn usable(limit: u64) -> u64 {
 /// Measures the room, with a few system calls. `None` if the memory of the process is unknown, or
 /// is not what the limit is about.
 pub fn room() -> Option<Room> {
-    let Limit { bytes, source } = limit();
-    if shares().role == Role::Embedded && source == Source::Setting {
+    let limit = limit();
+    if shares().role == Role::Embedded && limit.source == Source::Setting {
         return None;
     }
-    let free = system::free_bytes(Path::new("/"), usable(bytes))?;
-    Some(Room { limit: bytes.max(MIN_LIMIT), free })
+    let available = system::available_bytes(Path::new("/"));
+    let free = system::free_bytes(Path::new("/"), usable(limit.bytes), available)?;
+    Some(Room::new(limit, free, available.is_some()))
 }
 
 /// Returns to the kernel what the allocator would keep for a second. That takes milliseconds.
@@ -206,10 +219,19 @@ mod tests {
     #[test]
     fn the_pool_is_what_clients_hold_and_what_is_free_within_bounds() {
         let pool = |free: i64, held: usize| {
-            Room { limit: 512 << 20, free: free << 20 }.pool(held << 20) >> 20
+            let limit = Limit { bytes: 512 << 20, source: Source::Cgroup };
+            Room::new(limit, free << 20, false).pool(held << 20) >> 20
         };
         assert_eq!([pool(300, 100), pool(-20, 100)], [400, 80]);
         assert_eq!([pool(-20, 0), pool(400, 400)], [64, 432]);
+    }
+
+    #[test]
+    fn the_pool_leaves_most_of_a_machine_to_programs_that_use_it_or_may_do_so() {
+        let machine = Limit { bytes: 48 << 30, source: Source::Machine };
+        let pool = |free: i64, is_seen| Room::new(machine, free << 20, is_seen).pool(0) >> 20;
+        assert_eq!([pool(10, true), pool(30_000, true)], [256, 30_000]);
+        assert_eq!(pool(30_000, false), 16 << 10);
     }
 
     #[test]

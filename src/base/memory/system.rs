@@ -5,6 +5,8 @@ use std::path::{Component, Path, PathBuf};
 
 use super::{Limit, Source};
 
+const MAX_MARGIN_KIB: u64 = 256 << 10;
+
 /// The lowest limit of the process's cgroups, or the machine's memory if that is less. `root` holds
 /// `proc` and the mount points.
 pub(super) fn limit(root: &Path) -> Limit {
@@ -15,16 +17,22 @@ pub(super) fn limit(root: &Path) -> Limit {
     }
 }
 
-/// What the process does not use of `limit`, or what the machine has left if that is less. Mapped
+/// What the machine has left, less a margin. systemd's `ProcSubset=pid` hides that.
+pub(super) fn available_bytes(root: &Path) -> Option<u64> {
+    let text = read(&root.join("proc/meminfo"));
+    let margin = (field(&text, "MemTotal:").unwrap_or(0) / 32).min(MAX_MARGIN_KIB);
+    Some(field(&text, "MemAvailable:")?.saturating_sub(margin).saturating_mul(1024))
+}
+
+/// What the process does not use of `limit`, or what is `available` if that is less. Mapped
 /// files do not count, since the kernel can drop them. `None` if the process's usage is unknown.
-pub(super) fn free_bytes(root: &Path, limit: u64) -> Option<i64> {
+pub(super) fn free_bytes(root: &Path, limit: u64, available: Option<u64>) -> Option<i64> {
     let status = read(&root.join("proc/self/status"));
     // Linux before 4.5 may report only the sum.
     let used = field(&status, "RssAnon:").or_else(|| field(&status, "VmRSS:"))?;
     let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
     let unused = signed(limit) - signed(used.saturating_mul(1024));
-    let available = field(&read(&root.join("proc/meminfo")), "MemAvailable:");
-    Some(available.map_or(unused, |kibibytes| unused.min(signed(kibibytes.saturating_mul(1024)))))
+    Some(available.map_or(unused, |bytes| unused.min(signed(bytes))))
 }
 
 /// LXC shows a container's memory only in the file, which systemd's `ProcSubset=pid` hides.
@@ -210,11 +218,13 @@ mod tests {
             fs::create_dir_all(root.path().join("proc/self")).unwrap();
             fs::write(root.path().join("proc/self/status"), status).unwrap();
             fs::write(root.path().join("proc/meminfo"), meminfo).unwrap();
-            free_bytes(root.path(), 100 << 10).map(|bytes| bytes >> 10)
+            free_bytes(root.path(), 100 << 10, available_bytes(root.path()))
+                .map(|bytes| bytes >> 10)
         };
         let status = "VmRSS:\t 30 kB\nRssAnon:\t 20 kB";
         assert_eq!(free(status, "MemAvailable: 500 kB"), Some(80));
         assert_eq!(free(status, "MemAvailable: 50 kB"), Some(50));
+        assert_eq!(free(status, "MemTotal: 320 kB\nMemAvailable: 50 kB"), Some(40));
         assert_eq!(free("VmRSS:\t 30 kB", ""), Some(70));
         assert_eq!(free("RssAnon:\t 101 kB", ""), Some(-1));
         assert_eq!(free("", "MemAvailable: 50 kB"), None);
