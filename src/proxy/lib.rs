@@ -107,7 +107,9 @@ pub fn start(
     for (listeners, router) in [(listening.http, &for_clients), (listening.metrics, &for_metrics)] {
         for bound in listeners {
             tracing::info!(address = %bound.url(), "gRPC proxy listening for metrics");
-            let serving = Serving { name: "metrics", limits: limits.clone(), ..serving.clone() };
+            let memory = Memory::for_metrics();
+            let serving =
+                Serving { name: "metrics", limits: limits.clone(), memory, ..serving.clone() };
             serve(bound, serving, Service::http_only(router.clone()))?;
         }
     }

@@ -58,7 +58,7 @@ pub(super) struct Listeners {
     credentials: Option<Credentials>,
     peer_credentials: Option<Credentials>,
     counters: Metrics,
-    /// The memory pool shared by all client and metrics connections.
+    /// The memory pool shared by all client connections.
     memory: Memory,
     /// All listeners share the connection pool of these limits.
     limits: Limits,
@@ -280,7 +280,11 @@ impl Listeners {
         supervisor: &Supervisor,
     ) -> Result<(), ServerError> {
         let limits = self.limits.with_reserve();
-        let serving = Serving { limits, ..self.serving("metrics", supervisor) };
+        let serving = Serving {
+            limits,
+            memory: Memory::for_metrics(),
+            ..self.serving("metrics", supervisor)
+        };
         for bound in self.metrics.drain(..) {
             serve(bound, serving.clone(), Service::http_only(metrics_router(backend)))?;
         }

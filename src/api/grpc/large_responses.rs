@@ -2,13 +2,14 @@
 //! memory is reserved.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use ::bytes::{Bytes, BytesMut};
 use futures::future::OptionFuture;
 use prost::Message;
 use prost::encoding::{bytes, message};
 use tokio::task::spawn_blocking;
+use tokio::time::sleep;
 use tonic::Status;
 
 use super::CALL_BYTES;
@@ -28,6 +29,8 @@ use etcd_proto::etcdserverpb::{RangeRequest, RangeResponse, RequestOp, TxnReques
 use etcd_state::reader::RangeResult;
 use etcd_state::{ReadError, Reader, has_filters};
 
+/// The pause before a response is read again that did not fit beside a burst of requests.
+const CROWDED_PAUSE: Duration = Duration::from_millis(250);
 /// Responses with up to this many keys are built on the connection's thread: most come from memory,
 /// and a thread switch would cost more.
 const SMALL_KEYS: i64 = 64;
@@ -189,6 +192,7 @@ async fn read_blocking<M: WithHeader>(
     mut wanted: usize,
     read: Arc<impl Fn(&Reader, usize) -> Result<M, ReadError> + Send + Sync + 'static>,
 ) -> Result<Encoded, Status> {
+    let deadline = Instant::now() + caller.shared.backend.request_timeout();
     loop {
         let backend = Arc::clone(&caller.shared.backend);
         let read = Arc::clone(&read);
@@ -204,6 +208,13 @@ async fn read_blocking<M: WithHeader>(
         let Some(made) = made else { continue };
         match made? {
             Some(chunks) => return Ok(Encoded::Reserved(Box::new(Outbound::of(chunks, reserved)))),
+            None if reserved.bytes() < bytes
+                && caller.account.is_crowded_by_requests()
+                && Instant::now() < deadline =>
+            {
+                drop(reserved);
+                sleep(CROWDED_PAUSE).await;
+            }
             None if reserved.bytes() < bytes || bytes == MAX_RESPONSE_BYTES => {
                 return Err(too_large(reserved.bytes()));
             }

@@ -56,6 +56,11 @@ impl Memory {
         Self::of_size(4 << 30)
     }
 
+    /// The pool of the metrics port, so that probes pass however many clients are connected.
+    pub fn for_metrics() -> Self {
+        Self::of_size(16 << 20)
+    }
+
     /// An account that is not itself counted as a connection.
     pub fn account(&self) -> Account {
         Account { inner: Arc::new(self.inner(self.granted())) }

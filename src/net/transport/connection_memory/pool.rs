@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Instant;
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
@@ -62,6 +63,8 @@ pub(super) struct State {
     pub(super) queues: [VecDeque<Waiter>; PURPOSES],
     /// Why the first waiter of each queue waits, not counting those that wait for their own part.
     lacks: [Option<Lack>; PURPOSES],
+    /// When the caches were last emptied.
+    pub(super) released: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -120,7 +123,7 @@ impl Hints {
         self.size.store(state.size, Relaxed);
         self.part.store(state.size / state.connections.max(1), Relaxed);
         self.is_unread_scarce.store(unread > (room / 2).min(128 * MIB), Relaxed);
-        self.is_unread_critical.store(unread / 2 > room, Relaxed);
+        self.is_unread_critical.store(unread / 2 > room && unread > state.reserve(), Relaxed);
         self.has_waiting_streams.store(state.lacks[Purpose::Stream as usize].is_some(), Relaxed);
     }
 }
@@ -253,7 +256,12 @@ impl State {
         // What becomes free is kept for a larger message that waits, or that would starve.
         let is_behind = self.lacks[purpose as usize + 1..].contains(&Some(Lack::Memory));
         let may_pass = is_first || (held == 0 && !purpose.is_bulk());
-        if is_behind && !may_pass { Err(Lack::Memory) } else { Ok(bytes) }
+        match (is_behind && !may_pass, held) {
+            (false, _) => Ok(bytes),
+            (true, 0) => Err(Lack::Memory),
+            // It must not hold up the queue for connections that may pass.
+            (true, _) => Err(Lack::Part),
+        }
     }
 
     fn serve_waiters(&mut self) -> Vec<(oneshot::Sender<Reservation>, Reservation)> {

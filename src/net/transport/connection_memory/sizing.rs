@@ -5,7 +5,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::time::{sleep, timeout};
 
@@ -73,7 +73,11 @@ impl Memory {
 
 impl State {
     fn is_short(&self) -> bool {
-        self.lacks_memory() || self.used() > self.capacity / 8 * 7 || self.lasting() > self.size / 2
+        // Long-lived state stays for long, so the caches give way to it only now and then.
+        let is_due = self.released.is_none_or(|at| at.elapsed() > IDLE_INTERVAL);
+        self.lacks_memory()
+            || self.used() > self.capacity / 8 * 7
+            || (is_due && self.lasting() > self.size / 2)
     }
 }
 
@@ -90,6 +94,7 @@ impl Pool {
         memory::purge();
         if self.resize() || needs_all {
             release_caches();
+            self.state.lock().released = Some(Instant::now());
             memory::purge();
             self.resize();
         }
@@ -115,6 +120,12 @@ impl Account {
     pub fn largest_response(&self) -> usize {
         let state = self.inner.pool.state.lock();
         state.largest_response(state.size)
+    }
+
+    /// Whether requests hold so much that the largest response is smaller for the moment.
+    pub fn is_crowded_by_requests(&self) -> bool {
+        let state = self.inner.pool.state.lock();
+        state.inbound() > state.size / 16
     }
 
     /// Makes the pool as large as it can be, before something is refused. Blocks for milliseconds.

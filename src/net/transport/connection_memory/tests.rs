@@ -110,6 +110,17 @@ async fn a_large_response_is_neither_starved_by_smaller_ones_nor_stops_them() {
 }
 
 #[tokio::test]
+async fn a_slow_reader_behind_a_large_response_holds_up_no_other_connection() {
+    let memory = memory();
+    let [lister, slow] = [memory.account(), memory.account()];
+    let _unsent = slow.reserve(SmallResponse, 100 * MIB).await;
+    let mut large = pin!(lister.reserve(LargeResponse, 200 * MIB));
+    let mut more = pin!(slow.reserve(SmallResponse, MIB));
+    assert!(poll!(&mut large).is_pending() && poll!(&mut more).is_pending());
+    assert!(memory.account().try_reserve(SmallResponse, MIB).is_ok());
+}
+
+#[tokio::test]
 async fn a_connection_is_held_to_its_part_only_while_the_pool_is_short() {
     let memory = memory();
     let busy = memory.account();

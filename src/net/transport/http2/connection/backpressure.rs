@@ -23,6 +23,8 @@ const SCARCE_UNREAD: usize = 256 << 10;
 /// A pause also delays the connection's lease renewals, pings and cancellations, so it lasts longer
 /// only if requests would otherwise be refused.
 const MAX_PAUSE: Duration = Duration::from_secs(2);
+/// The step by which a pause is then extended.
+const CRITICAL_PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) struct Backpressure {
     wide: u32,
@@ -75,7 +77,14 @@ impl Backpressure {
             return false;
         }
         let pause = self.pause.get_or_insert_with(|| Box::pin(sleep(MAX_PAUSE)));
-        pause.as_mut().poll(context).is_pending() || account.is_unread_critical()
+        if pause.as_mut().poll(context).is_pending() {
+            return true;
+        }
+        if !account.is_unread_critical() {
+            return false;
+        }
+        pause.set(sleep(CRITICAL_PAUSE));
+        pause.as_mut().poll(context).is_pending()
     }
 }
 
