@@ -27,6 +27,9 @@ const MAX_MERGE: u64 = 224 << 20;
 const MIN_FREE: u64 = 1 << 20;
 /// On a small disk the free space kept in reserve is the disk's size divided by this.
 const MARGIN_DIVISOR: u64 = 10;
+/// But that is at least this much, or a quarter of a tiny disk. Other members accept writes for a
+/// moment longer, and those must not use up the reserve.
+const SMALL_DISK_MARGIN: u64 = 64 << 20;
 /// Inodes kept free for fjall's tables and WAL segments. Scaled down on small file systems, like
 /// the byte margin.
 const FILES: u64 = 512;
@@ -331,7 +334,8 @@ impl Space {
 /// Classifies free bytes. Returning to `Ample` takes more space than staying there, so that writes
 /// do not flap.
 fn classify(bytes: Capacity, sizes: Sizes, was_ample: bool) -> FreeSpace {
-    let margin = reserve_for(sizes.stored).min(bytes.total / MARGIN_DIVISOR);
+    let max = (bytes.total / MARGIN_DIVISOR).max(SMALL_DISK_MARGIN.min(bytes.total / 4));
+    let margin = reserve_for(sizes.stored).min(max);
     measure(bytes.free, margin, sizes.buffered, was_ample)
 }
 
@@ -378,7 +382,11 @@ mod tests {
         assert_eq!(classify(289 * MIB, large, MIB, false), FreeSpace::Ample);
         assert_eq!(classify(MIB, large, 0, true), FreeSpace::Low);
         assert_eq!(classify(MIB - 1, large, 0, true), FreeSpace::Full);
-        assert_eq!(classify(10 * MIB, 100 * MIB, 0, true), FreeSpace::Ample);
+        for (total, reserve) in [(100, 25), (400, 64), (1000, 100)] {
+            let room =
+                [reserve - 1, reserve].map(|free| classify(free * MIB, total * MIB, 0, true));
+            assert_eq!(room, [FreeSpace::Low, FreeSpace::Ample]);
+        }
     }
 
     #[test]

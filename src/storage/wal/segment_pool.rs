@@ -20,7 +20,7 @@ use super::map::Segment;
 use super::prefill::{chunk_bytes, write_zeros};
 use super::recover::{SPARE_UNDER_CONSTRUCTION, UNDER_CONSTRUCTION, segment_name};
 use super::shared::Failure;
-use super::types::MAX_SPARES;
+use super::types::{MAX_SPARES, MIN_SEGMENT};
 use crate::disk_space::{is_filled_by, is_full};
 use etcd_base::failpoint::{self, Point};
 
@@ -33,6 +33,10 @@ const PAUSE: Duration = Duration::from_millis(8);
 const CUT: u64 = 2 << 20;
 /// The interval between attempts to get space for the WAL on a full disk.
 const RETRY: Duration = Duration::from_millis(100);
+/// With less free space than this many segments, the WAL prepares none and grows in small ones.
+/// Whole segments would take the reserve that a deletion needs, and at a different time on each member.
+const SCARCE_SEGMENTS: u64 = 4;
+const SMALL_PER_SEGMENT: u64 = 16;
 
 /// How many prepared segments to keep, given how much of the active one is used. A nearly idle WAL
 /// needs none.
@@ -212,7 +216,8 @@ impl SegmentPool {
         }
         // Create the WAL segment under the lock, so that segment names become durable in ID order.
         let id = state.next_id;
-        let size = self.segment_bytes.max(min);
+        let parts = if self.is_space_scarce() { SMALL_PER_SEGMENT } else { 1 };
+        let size = (self.segment_bytes / parts).max(MIN_SEGMENT).max(min);
         let segment = create(self.disk.as_ref(), &self.dir, id, size, |_| Ok(()));
         if segment.as_ref().is_err_and(is_full) {
             // Free the partly allocated file; the next attempt creates a new one.
@@ -221,6 +226,10 @@ impl SegmentPool {
         let segment = segment.map_err(named("create a segment in", &self.dir))?;
         state.next_id += 1;
         Ok((segment, false))
+    }
+
+    fn is_space_scarce(&self) -> bool {
+        is_filled_by(&self.dir, SCARCE_SEGMENTS * self.segment_bytes)
     }
 
     /// The main loop of the helper thread.
@@ -233,10 +242,10 @@ impl SegmentPool {
                 return;
             } else if state.ready.len() < state.wanted && state.fault.is_none() {
                 drop(state);
-                let made = self.make();
-                let failed = made.is_err();
+                let made = (!self.is_space_scarce()).then(|| self.make());
+                let failed = !matches!(made, Some(Ok(())));
                 state = self.state.lock();
-                if let Err(error) = made {
+                if let Some(Err(error)) = made {
                     self.note_failure(&mut state, &error);
                 }
                 if failed && !state.stopping {
@@ -327,10 +336,6 @@ impl SegmentPool {
     }
 
     fn make(&self) -> io::Result<()> {
-        // Even an allocation that fails takes the last space from the state database for a moment.
-        if is_filled_by(&self.dir, self.segment_bytes) {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
         let tmp = self.dir.join(SPARE_UNDER_CONSTRUCTION);
         let file = self.disk.create(&tmp).map_err(named("create", &tmp))?;
         let reserved = file.allocate(self.segment_bytes).map_err(named("reserve", &tmp));

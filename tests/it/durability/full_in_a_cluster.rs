@@ -1,13 +1,15 @@
 //! One member's disk is full: the cluster continues without it, and it rejoins by itself.
 
+use std::collections::BTreeSet;
 use std::fs;
 
+use etcd::proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest};
 use tonic::Code;
 
 use super::full::SmallDisk;
 use crate::support::cluster::requests::{put, try_put};
 use crate::support::cluster::{Cluster, Plan};
-use crate::support::wait::comes_true;
+use crate::support::wait::{comes_true, within};
 use crate::support::{http, session};
 
 async fn logs(cluster: &Cluster, member: usize, words: &str) {
@@ -55,6 +57,46 @@ async fn a_leader_whose_disk_is_filled_steps_back_stays_up_and_resumes() {
     eprintln!("the member took a write {:?} after space returned", freed.elapsed());
     comes_true("readiness", async || (get("/readyz").status == 200).then_some(())).await;
     cluster.same_everywhere().await;
+}
+
+/// The writes go on through any member that still accepts them, and the sizes are not scaled down.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn disks_that_keys_have_filled_on_all_members_are_emptied_by_deleting_and_compacting() {
+    let mut cluster = Cluster::found(Plan::of(3));
+    let mut disks = Vec::new();
+    for member in &mut cluster.members {
+        let Some(disk) = SmallDisk::mount(member.home()) else { return };
+        member.by = disk.enter(member.home());
+        disks.push(disk);
+    }
+    (0..3).for_each(|member| cluster.launch(member));
+    for member in 0..3 {
+        cluster.wait_ready(member).await;
+    }
+    let value: String = std::iter::repeat_with(fastrand::alphanumeric).take(1 << 20).collect();
+    let mut refusing = BTreeSet::new();
+    for number in 0.. {
+        let request = session::put_request(&format!("key/{number}"), &value);
+        match try_put(&cluster.client(number % 3), request).await {
+            Err(status) if status.code() == Code::ResourceExhausted => refusing.insert(number % 3),
+            _ => refusing.remove(&(number % 3)),
+        };
+        if refusing.len() == 3 {
+            break;
+        }
+    }
+    let mut kv = cluster.client(0).kv();
+    let all =
+        DeleteRangeRequest { key: "key/".into(), range_end: "key0".into(), ..Default::default() };
+    let deleted = within("a delete", kv.delete_range(all)).await.unwrap().into_inner();
+    let compaction =
+        CompactionRequest { revision: deleted.header.unwrap().revision, physical: true };
+    within("a compaction", kv.compact(compaction)).await.unwrap();
+    for member in 0..3 {
+        let has_room = || cluster.metric(member, "etcd_rs_disk_space_low") == Some(0.0);
+        comes_true("room", async || has_room().then_some(())).await;
+        accepts(&cluster, member, "key/after", "v").await;
+    }
 }
 
 /// A cluster that runs on the shim, with WAL segments of 64 KiB.
