@@ -15,7 +15,7 @@ use etcd_proto::peer::{ProbeAnswer, ProbeQuestion};
 /// follower that has begun the same slow write later than the leader.
 const FASTER: u32 = 4;
 /// Election timeouts after which a write to the WAL counts as hung.
-const HUNG: u32 = 4;
+pub(super) const HUNG: u32 = 4;
 
 /// What is wrong with the leader's disk.
 #[derive(Clone, Copy, Debug)]

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::{block_in_place, spawn_blocking};
 
-use super::better_disk::{DiskFault, transfer_to_better_disk};
+use super::better_disk::{DiskFault, HUNG, transfer_to_better_disk};
 use etcd_base::failpoint::scaled;
 use etcd_base::tasks::{Stage, Supervisor, ticks, until_tick};
 use etcd_base::telemetry::metrics::{IntCounter, IntGauge, Registry};
@@ -20,7 +20,7 @@ use etcd_storage::wal::Wal;
 const INTERVAL: Duration = Duration::from_millis(250);
 /// Requests may use the free space that is left at a shortage divided by this number. They take
 /// their size in the WAL, the journal and a table, and the rest is for emptying the disk.
-const ALLOWANCE_DIVISOR: u64 = 8;
+const ALLOWANCE_DIVISOR: u64 = 16;
 /// This much fits in the WAL's allocated segments and in memory, without any free space.
 const MIN_ALLOWANCE: u64 = 1 << 20;
 
@@ -210,6 +210,9 @@ impl DiskWatch {
             _ => {}
         }
         metrics.slow.set(i64::from(slow.is_some()));
+        metrics.hung.set(i64::from(
+            self.wal.latency().running_sync() > HUNG * election && !self.wal.is_stalled(),
+        ));
         *known = slow;
     }
 }
@@ -218,6 +221,7 @@ struct Metrics {
     free: IntGauge,
     low: IntGauge,
     slow: IntGauge,
+    hung: IntGauge,
     episodes: IntCounter,
 }
 
@@ -236,6 +240,10 @@ impl Metrics {
             slow: registry.gauge(
                 "etcd_rs_disk_slow",
                 "1 if a current or recent WAL sync took longer than the election timeout.",
+            ),
+            hung: registry.gauge(
+                "etcd_rs_disk_hung",
+                "1 while a write to the WAL has been running for over four election timeouts.",
             ),
             episodes: registry.counter(
                 "etcd_rs_disk_slow_total",

@@ -53,13 +53,18 @@ impl QuorumWarning {
             if self.shared.is_among_go.load(Ordering::Relaxed) {
                 continue;
             }
+            let advice = if unreachable.is_empty() {
+                "all members respond, so check whether the disk of one hangs, or run `etcdctl doctor`"
+            } else {
+                "start the unreachable members, or repair the network to them"
+            };
             quiet.log(|_| {
                 tracing::warn!(
                     "local-member-id" = %self.links.identity().member,
                     "unreachable-members" = unreachable.join(", "),
                     "has-leader" = self.shared.leadership.borrow().leader.is_some(),
                     duration = ?(now - since),
-                    "this member has no quorum; start the unreachable members, or repair the network to them"
+                    "this member has no quorum; {advice}"
                 );
             });
         }

@@ -2,6 +2,7 @@
 //! reported, and a full disk is survived.
 
 use std::collections::BTreeSet;
+use std::process::Command;
 use std::time::Duration;
 
 use etcd::proto::etcdserverpb::RangeRequest;
@@ -11,6 +12,7 @@ use super::subject::Subject;
 use crate::support::http;
 use crate::support::manager::Manager;
 use crate::support::process::Process;
+use crate::support::server::Kind;
 use crate::support::session::{Session, put_request};
 use crate::support::wait::{comes_true, eventually, within};
 
@@ -224,6 +226,11 @@ async fn a_stuck_disk_fails_the_health_check_but_not_the_watchdog() {
         "{}",
         health.body
     );
+    assert!(http::request(address(&url), "GET", "/metrics").body.contains("\netcd_rs_disk_hung 1"));
+    let doctor =
+        Command::new(Kind::Ours.program("etcdctl")).args(["--endpoints", &url, "doctor"]).output();
+    let report = String::from_utf8(doctor.unwrap().stdout).unwrap();
+    assert!(report.contains("work: 0 of 1") && report.contains("hangs."), "{report}");
     let alive = http::request(address(&url), "GET", "/health?serializable=true");
     assert_eq!(alive.status, 200, "a hung disk is no reason to kill");
     assert!(manager.receives_within(Duration::from_secs(30), "WATCHDOG=1"));

@@ -173,7 +173,8 @@ fn cut_off(survey: &Survey, member: &Member, severity: Severity) -> Finding {
         .evidence(["the member reports no leader, although the rest of the cluster has a leader"
             .to_owned()])
         .advice(format!(
-            "Restore the network between the members. This member's peer URL is {}.",
+            "Restore the network between the members, unless this member's disk hangs. This \
+             member's peer URL is {}.",
             member.peer_ur_ls.join(",")
         ));
     if let Some(pods) = &survey.pods {

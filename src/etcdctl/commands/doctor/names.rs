@@ -7,28 +7,39 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::blocking;
+use super::probe::LATE;
 use super::report::Report;
 use super::service::LocalService;
 use super::survey::Survey;
 use etcd_admin::checklist::{Finding, Severity};
 use etcd_base::types::url::Url;
+use etcd_config::Config;
 use etcd_net::transport::SLOW_LOOKUP;
 
-/// Only a member's machine needs these names.
+/// The names of endpoints that have timed out, and on a member's machine those of its peers.
 pub(super) fn plan(service: Option<&LocalService>, survey: &Survey) -> BTreeSet<String> {
-    let Some(config) = service.and_then(|it| it.config.as_ref()) else { return BTreeSet::new() };
+    let config = service.and_then(|it| it.config.as_ref());
+    let mut urls = config.map(|config| peer_urls(config, survey)).unwrap_or_default();
+    let late = survey.probes.iter().filter(|probe| !probe.responds() && probe.failure == LATE);
+    urls.extend(late.filter_map(|probe| probe.url().cloned()));
+    let hosts = urls.iter().filter(|url| !url.is_local()).map(|url| url.host().to_owned());
+    hosts.filter(|host| host.parse::<IpAddr>().is_err()).collect()
+}
+
+fn peer_urls(config: &Config, survey: &Survey) -> Vec<Url> {
     let listed = survey.members.iter().flat_map(|member| &member.peer_ur_ls);
     let mut urls: Vec<Url> = listed.filter_map(|url| Url::parse(url).ok()).collect();
     if urls.is_empty() {
         urls.extend(config.cluster.initial_members.iter().flat_map(|(_, urls)| urls.clone()));
     }
-    urls.retain(|url| !url.is_local() && !config.member.initial_advertise_peer_urls.contains(url));
-    let hosts = urls.iter().map(|url| url.host().to_owned());
-    hosts.filter(|host| host.parse::<IpAddr>().is_err()).collect()
+    urls.retain(|url| !config.member.initial_advertise_peer_urls.contains(url));
+    urls
 }
 
 /// A line for each name whose lookup fails or is slow.
 pub(super) async fn look_up(hosts: BTreeSet<String>, deadline: Instant) -> Vec<String> {
+    // Slow lookups of the endpoints may have used up the time.
+    let deadline = deadline.max(Instant::now() + 2 * SLOW_LOOKUP);
     let problem = async |host: String| {
         let begun = Instant::now();
         let name = host.clone();

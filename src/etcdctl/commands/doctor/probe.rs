@@ -29,6 +29,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Counters for each peer, and the label that names it.
 const RECEIVED: (&str, &str) = ("etcd_network_peer_received_bytes_total", "From");
 const FAILED: (&str, &str) = ("etcd_network_peer_sent_failures_total", "To");
+pub(super) const DISK_HUNG: &str = "etcd_rs_disk_hung";
 pub(super) const MOVED: &str = "etcd_rs_moved_info";
 pub(super) const ISSUER_UP: &str = "etcd_rs_tls_issuer_up";
 pub(super) const LATE: &str = "no response in time";

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::addresses;
 use super::data::is_in_doubt;
-use super::probe::is_connected;
+use super::probe::{DISK_HUNG, is_connected};
 use super::report::Report;
 use super::survey::{Probe, Seen, Survey, name_of};
 use etcd_admin::checklist::{Finding, Severity};
@@ -86,6 +86,7 @@ fn weakness(survey: &Survey, member: &Member, sound: &[&Member]) -> Option<&'sta
     };
     [
         (probe.metrics.is_set("etcd_rs_disk_space_low"), "has a full disk"),
+        (probe.metrics.is_set(DISK_HUNG), "has a hung disk"),
         (probe.metrics.is_set("etcd_rs_store_damaged"), "is damaged"),
         (is_in_doubt(survey, probe), "holds other data"),
         (sound.iter().any(is_parted), "does not reach all others"),

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use super::data::save;
 use super::judgement::checked_on;
 use super::members::replace;
+use super::probe::DISK_HUNG;
 use super::quorum::before_restart;
 use super::report::Report;
 use super::survey::{Seen, Survey, name_of};
@@ -208,6 +209,15 @@ fn slower_than_others(survey: &Survey, one: &Seen<'_>) -> Option<String> {
 
 fn slow_disk(survey: &Survey, one: &Seen<'_>) -> Option<Finding> {
     let Seen { name, probe, .. } = one;
+    if probe.metrics.is_set(DISK_HUNG) {
+        let finding =
+            Finding::new(Severity::Critical, "disk-slow", format!("The disk of {name} hangs."));
+        let evidence = "a write to the WAL has not ended after four election timeouts";
+        return Some(finding.evidence([evidence.to_owned()]).advice(
+            "Check whether the file system is frozen, as during a backup of the machine, or \
+             whether its storage has failed. The member resumes by itself when the disk does.",
+        ));
+    }
     let mut evidence = Vec::new();
     if probe.metrics.is_set("etcd_rs_disk_slow") {
         evidence.push("a WAL sync takes longer than the election timeout".to_owned());
