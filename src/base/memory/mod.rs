@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pool_leaves_most_of_a_machine_to_programs_that_use_it_or_may_do_so() {
+    fn the_pool_leaves_room_for_the_other_programs_of_a_machine() {
         let machine = Limit { bytes: 48 << 30, source: Source::Machine };
         let pool = |free: i64, is_seen| Room::new(machine, free << 20, is_seen).pool(0) >> 20;
         assert_eq!([pool(10, true), pool(30_000, true)], [256, 30_000]);
