@@ -245,8 +245,11 @@ impl SegmentPool {
                 let made = (!self.is_space_scarce()).then(|| self.make());
                 let failed = !matches!(made, Some(Ok(())));
                 state = self.state.lock();
-                if let Some(Err(error)) = made {
-                    self.note_failure(&mut state, &error);
+                match made {
+                    Some(Err(error)) => self.note_failure(&mut state, &error),
+                    Some(Ok(())) => {}
+                    // The WAL does without a spare now, so the lack of one must not stop writes.
+                    None => self.low_space.store(false, Ordering::Relaxed),
                 }
                 if failed && !state.stopping {
                     let _ = self.wake.wait_for(&mut state, RETRY);
