@@ -43,6 +43,10 @@ impl Times {
         self.slowest.iter().filter(move |(end, _)| now < *end + REMEMBERED).map(|(_, took)| *took)
     }
 
+    fn last(&self) -> Duration {
+        self.slowest.back().map_or(Duration::ZERO, |(_, took)| *took)
+    }
+
     fn running(&self, now: Instant) -> Option<Duration> {
         self.sync_began.map(|began| now.duration_since(began))
     }
@@ -83,12 +87,13 @@ impl Latency {
     /// Whether the disk is so slow that a runtime worker must not use the state database. Even a read
     /// from memory waits while fjall syncs a manifest, and a few reads would stop the whole member.
     pub fn is_sluggish(&self) -> bool {
-        self.last_sync().max(self.at_work()) > SLUGGISH
+        let times = self.0.lock();
+        times.last() > SLUGGISH || times.task_began.is_some_and(|since| since.elapsed() > SLUGGISH)
     }
 
     /// The last write-and-fsync that has ended, however long ago.
     pub(super) fn last_sync(&self) -> Duration {
-        self.0.lock().slowest.back().map_or(Duration::ZERO, |(_, took)| *took)
+        self.0.lock().last()
     }
 
     pub(super) fn task_begins(&self) {
