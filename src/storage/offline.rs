@@ -1,8 +1,8 @@
 //! Copies and defragments the data directory of a stopped member.
 
 use std::fs::{self, File};
-use std::io;
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::{self, Read};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use crate::StorageError;
@@ -11,6 +11,9 @@ use crate::encryption::MasterKeys;
 use crate::engine::{self, Engine, Space};
 use crate::new_data_dir::NewDataDir;
 use etcd_base::files::{self, Reading};
+
+/// The unit in which the zeros of a journal become a hole.
+const HOLE_BYTES: u64 = 64 << 10;
 
 /// Where a member keeps its files.
 #[derive(Clone, Copy, Debug)]
@@ -87,13 +90,53 @@ fn copy_into(sources: &[PathBuf], to: &Path) -> Result<(), StorageError> {
         if source.is_dir() {
             copy_folder(source, &copy)?;
         } else {
+            let is_journal = source.extension().is_some_and(|kind| kind == "jnl");
             let mut source = files::open(source).map_err(StorageError::io("open", source))?;
             let file =
                 File::options().write(true).create(true).truncate(true).mode(0o600).open(&copy);
             let mut file = file.map_err(StorageError::io("copy to", &copy))?;
-            io::copy(&mut source, &mut file).map_err(StorageError::io("copy to", &copy))?;
+            let copied = if is_journal {
+                copy_with_holes(&source, &file)
+            } else {
+                io::copy(&mut source, &mut file).map(drop)
+            };
+            copied.map_err(StorageError::io("copy to", &copy))?;
             file.sync_all().map_err(StorageError::io("fsync", &copy))?;
         }
     }
     files::sync_dir(to).map_err(StorageError::io("fsync", to))
+}
+
+/// A journal is 64 MiB long however little it holds, and takes no space for the rest.
+fn copy_with_holes(source: &File, copy: &File) -> io::Result<()> {
+    let mut chunk = Vec::new();
+    let mut offset = 0;
+    while source.take(HOLE_BYTES).read_to_end(&mut chunk)? > 0 {
+        if chunk.iter().any(|byte| *byte != 0) {
+            copy.write_all_at(&chunk, offset)?;
+        }
+        offset += chunk.len() as u64;
+        chunk.clear();
+    }
+    copy.set_len(offset)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt;
+
+    use super::*;
+
+    #[test]
+    fn the_copy_of_a_journal_has_its_bytes_and_takes_no_space_for_its_zeros() {
+        let dir = tempfile::tempdir().unwrap();
+        let from = dir.path().join("from");
+        let to = dir.path().join("to");
+        let journal = [vec![1; 70_000], vec![0; 4 << 20], vec![2; 10], vec![0; 4 << 20]].concat();
+        fs::create_dir(&from).unwrap();
+        fs::write(from.join("0.jnl"), &journal).unwrap();
+        copy_folder(&from, &to).unwrap();
+        assert!(fs::read(to.join("0.jnl")).unwrap() == journal);
+        assert!(to.join("0.jnl").metadata().unwrap().blocks() * 512 < 1 << 20);
+    }
 }

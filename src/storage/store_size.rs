@@ -23,7 +23,6 @@ const SAMPLE_STEP: usize = 256 << 10;
 pub struct StoreSize {
     /// The state database, without the holes of its journals.
     state: u64,
-    holes: u64,
     journals: u64,
     /// The records of the tables, uncompressed.
     records: u64,
@@ -55,7 +54,6 @@ impl StoreSize {
                 let used = found.len().min(found.blocks() * 512);
                 self.state += used;
                 self.journals += used;
-                self.holes += found.len() - used;
             } else if found.is_file() {
                 self.state += found.len();
                 self.records += uncompressed(&path).unwrap_or(found.len());
@@ -78,10 +76,9 @@ impl StoreSize {
         data + data / PAGE_OVERHEAD_SHARE
     }
 
-    /// The free space in which a copy of the store can apply its WAL and write that snapshot. The
-    /// holes of a copied journal take space only until it is opened.
+    /// The free space in which a copy of the store can apply its WAL and write that snapshot.
     pub fn to_read(&self) -> u64 {
-        self.state + self.holes.max(self.wal + self.unflushed() + self.snapshot())
+        self.state + self.wal + self.unflushed() + self.snapshot()
     }
 }
 

@@ -17,12 +17,12 @@ kill -9 $!; wait
 
 ./etcd recover $flags --yes 2>&1 || echo "exit $?"
 
-size=$(($(df -B1 --output=used disk | tail -n 1) + 30000000))
+size=$(($(df -B1 --output=used disk | tail -n 1) + 10000000))
 mount -t tmpfs -o remount,size=$size --options-mode ignore disk disk
 ./etcd recover $flags $key --yes 2> refusal || echo "exit $?"
 cat refusal
 more=$(sed -n 's/.*Free \([0-9]*\) MB.*/\1/p' refusal)
-test "$more" -le 70 && echo 'the number is modest'
+test "$more" -le 90 && echo 'the number is modest'
 mount -t tmpfs -o remount,size=$((size + more * 1000000)) --options-mode ignore disk disk
 
 printf 'name: a\ndata-dir: disk/a\nencryption-key: credential:master\n' > credential.yml
@@ -37,7 +37,7 @@ printf 'name: a\ndata-dir: disk/a\nencryption-key: credential:master\n' > creden
 fn an_intact_store_is_never_called_unreadable_and_the_advised_space_suffices() {
     let programs = ["etcd", "etcdctl", "etcdutl"].map(|name| (name, Kind::Ours.program(name)));
     let Some(printed) = own_network::run(SCRIPT, &programs) else { return };
-    for text in ["no key is given", "no damage was found", "has 30 MB free", "k\nkept\nOK\n"] {
+    for text in ["no key is given", "no damage was found", "has 10 MB free", "k\nkept\nOK\n"] {
         assert!(printed.contains(text), "no {text:?} in {printed}");
     }
     assert!(printed.contains("the number is modest"), "{printed}");
