@@ -82,7 +82,7 @@ fn sole_issuer(survey: &Survey) -> Option<Finding> {
         urls.retain(|url| !url.is_local());
     }
     let issuers: BTreeSet<String> = urls.iter().map(ToString::to_string).collect();
-    (seen.len() > 1 && issuers.len() == 1).then(|| {
+    (seen.len() > 1 && issuers::count_machines(survey) == 1).then(|| {
         let summary = "Only one machine has the CA keys. If that machine is lost, \
             certificates can no longer be renewed.";
         let finding = Finding::new(Severity::Note, "sole-issuer", summary).evidence(

@@ -1,6 +1,6 @@
 //! Findings about the issuers of certificates, and the advice that needs one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::judgement::Facts;
 use super::probe::{ISSUER_UP, Port};
@@ -27,6 +27,17 @@ pub(super) fn known(survey: &Survey) -> Vec<Url> {
     let mut samples: Vec<_> = samples.collect();
     samples.sort_by_key(|sample| sample.value < 1.0);
     samples.iter().filter_map(|sample| Url::parse(sample.label("issuer")).ok()).collect()
+}
+
+/// The number of machines on which the members know an issuer.
+pub(super) fn count_machines(survey: &Survey) -> usize {
+    let mut machines = BTreeSet::new();
+    for Seen { name, probe, .. } in survey.seen() {
+        let urls =
+            probe.metrics.all(ISSUER_UP).filter_map(|it| Url::parse(it.label("issuer")).ok());
+        machines.extend(urls.map(|url| machine_of(survey, &url, &name)));
+    }
+    machines.len()
 }
 
 fn if_unusual(url: &Url) -> Option<String> {

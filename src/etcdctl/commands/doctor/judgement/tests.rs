@@ -259,6 +259,23 @@ fn a_wrong_clock_is_named_and_the_issuer_is_not_blamed_for_it() {
 }
 
 #[test]
+fn issuers_that_members_know_by_a_loopback_address_count_by_their_machines() {
+    for (hosts, is_sole) in [
+        (["localhost", "host1", "host1"], true),
+        (["localhost", "localhost", "host1"], false),
+        (["localhost", "localhost", "localhost"], false),
+    ] {
+        let mut survey = World { hosts: vec![1, 2, 3], faults: Vec::new(), is_ours: true }.survey();
+        for (probe, host) in survey.probes.iter_mut().zip(hosts) {
+            let poll = format!("etcd_rs_tls_issuer_up{{issuer=\"https://{host}:2382\"}} 1");
+            probe.metrics.0.extend(Metrics::parse(&poll).0);
+        }
+        let report = judge(&Facts { survey, ..Facts::default() });
+        assert_eq!(report.findings().any(|it| it.id == "sole-issuer"), is_sole, "{hosts:?}");
+    }
+}
+
+#[test]
 fn an_issuer_has_its_members_name_and_its_true_state_on_any_machine() {
     for (port, roots, other_is_up, id, state) in [
         (Port::Open, 2, 1, "issuer-waits", "is running, but is waiting"),
