@@ -176,11 +176,11 @@ fn findings_of(inspection: &Inspection, file_bytes: u64) -> Findings {
 
 fn cost(findings: &Findings, report: &mut Report) {
     let needed = byte_size(findings.needed_bytes);
-    let free = byte_size(findings.free_bytes);
-    report.fact(
-        "Space",
-        format!("{needed} in addition to the old files, which are kept; {free} free"),
-    );
+    let free = match findings.free_bytes {
+        u64::MAX => "the file system does not report its free space".to_owned(),
+        bytes => format!("{} free", byte_size(bytes)),
+    };
+    report.fact("Space", format!("{needed} in addition to the old files, which are kept; {free}"));
     let seconds = findings.data_bytes.div_ceil(BYTES_PER_SECOND).max(1);
     let speed = byte_size(BYTES_PER_SECOND);
     report.fact("Time", format!("about {seconds} s (an estimate, at {speed} a second)"));
