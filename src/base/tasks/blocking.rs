@@ -4,6 +4,9 @@ use std::io;
 #[cfg(any(test, feature = "testing"))]
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::task::block_in_place;
+
 /// Set in a process that runs a simulation, in which nothing may wait for another thread.
 #[cfg(any(test, feature = "testing"))]
 pub static IS_SIMULATED: AtomicBool = AtomicBool::new(false);
@@ -17,4 +20,10 @@ pub async fn run_blocking<T: Send + 'static>(
         return Ok(work());
     }
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
+}
+
+/// Runs `work` on this thread, after another one has taken over the other tasks of this worker.
+pub fn in_place<T>(work: impl FnOnce() -> T) -> T {
+    let has_workers = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
+    if has_workers { block_in_place(work) } else { work() }
 }

@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::task::{block_in_place, spawn_blocking};
+use tokio::task::spawn_blocking;
 
 use super::better_disk::{DiskFault, HUNG, transfer_to_better_disk};
 use etcd_base::failpoint::scaled;
+use etcd_base::tasks::blocking::in_place;
 use etcd_base::tasks::{Stage, Supervisor, ticks, until_tick};
 use etcd_base::telemetry::metrics::{IntCounter, IntGauge, Registry};
 use etcd_consensus::Node;
@@ -108,8 +108,7 @@ impl DiskWatch {
     /// Runs a read of the state in place. On a sluggish disk, another thread first takes over the
     /// other tasks of this runtime worker.
     pub fn read<T>(&self, read: impl FnOnce() -> T) -> T {
-        let has_workers = || Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
-        if self.is_sluggish() && has_workers() { block_in_place(read) } else { read() }
+        if self.is_sluggish() { in_place(read) } else { read() }
     }
 
     /// The duration of a current or recent WAL sync, if it exceeds the election timeout.

@@ -1,5 +1,7 @@
 //! Makes large forms and responses wait for their memory, like those of gRPC.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody, to_bytes};
@@ -10,10 +12,13 @@ use tokio::time::timeout;
 
 use super::error::{Code, V2Error};
 use super::form::Form;
+use super::limits::exceeded;
 use super::path::Path;
-use super::store::{Store, max_response_bytes};
+use super::refused;
+use super::store::Store;
+use etcd_base::tasks::blocking::{in_place, run_blocking};
 use etcd_base::types::range::KeyRange;
-use etcd_net::transport::{Account, Purpose, Reservation, charged};
+use etcd_net::transport::{Account, Purpose, Refusal, Reservation, charged};
 
 /// Up to this size, the charge of the HTTP request covers its form and its response.
 const COVERED_BYTES: usize = 64 << 10;
@@ -23,6 +28,8 @@ const MAX_FORM_BYTES: usize = 2 << 20;
 const FORM_TIMEOUT: Duration = Duration::from_secs(60);
 /// What a node takes beside its key and value.
 const NODE_BYTES: u64 = 256;
+/// The records, the nodes and a growing buffer of their JSON are in memory together.
+const COPIES: usize = 4;
 
 /// Reads the request's form once there is memory for it.
 pub(super) async fn read_form(
@@ -52,17 +59,43 @@ pub(super) async fn respond(
     let reader = &store.backend.reader;
     let (from, to) = path.below();
     let size = |range: KeyRange| reader.count(&range) * (reader.average_size(&range) + NODE_BYTES);
-    let bytes = size(KeyRange::Single(path.key())) + size(KeyRange::new(from, to));
-    let bytes = (bytes as usize).min(max_response_bytes());
-    if bytes <= COVERED_BYTES {
+    let ranges = [KeyRange::Single(path.key()), KeyRange::new(from, to)];
+    let bytes = || ranges.iter().cloned().map(size).sum::<u64>() as usize;
+    if bytes() <= COVERED_BYTES {
         return get.await;
     }
-    // The nodes and their JSON are in memory together.
-    let mut reserved = account.reserve(Purpose::response(2 * bytes), 2 * bytes).await;
-    let (head, body) = get.await.into_parts();
+    let mut reserved = match reserve(account, || COPIES * bytes()).await {
+        Ok(reserved) => reserved,
+        Err(error) => return refused(store, &error),
+    };
+    let mut get = pin!(get);
+    let (head, body) =
+        poll_fn(|context| in_place(|| get.as_mut().poll(context))).await.into_parts();
     // The body is one buffer, so reading it cannot fail.
     let text = to_bytes(body, usize::MAX).await.unwrap_or_default();
     reserved.shrink(text.len());
     reserved.count_sent(0);
     Response::from_parts(head, Body::from(charged(text, reserved)))
+}
+
+/// Waits for the memory of a listing, whose directory may grow meanwhile.
+async fn reserve(account: &Account, needed: impl Fn() -> usize) -> Result<Reservation, V2Error> {
+    loop {
+        let bytes = needed();
+        let reserved = account.reserve(Purpose::response(bytes), bytes).await;
+        let confirmed = run_blocking(move || reserved.confirm(bytes).then_some(reserved)).await;
+        match confirmed.map_err(|error| V2Error::new(Code::RaftInternal, error))? {
+            Some(reserved) if reserved.bytes() < bytes => {
+                let cause = format!(
+                    "the directory needs more than the {} bytes that this member's memory allows; \
+                     read its keys and subdirectories separately, or give the member more memory \
+                     (see --memory-limit)",
+                    reserved.bytes()
+                );
+                return Err(exceeded(Refusal::ResponseSize, cause));
+            }
+            Some(reserved) if needed() <= bytes + bytes / 8 => return Ok(reserved),
+            _ => {}
+        }
+    }
 }

@@ -10,16 +10,13 @@ use parking_lot::Mutex;
 use super::error::{Code, V2Error};
 use super::event::Stored;
 use super::history::RecentChanges;
-use super::limits::exceeded;
 use super::number;
 use super::path::Path;
 use super::stats::Stats;
 use crate::backend::Backend;
 use crate::errors;
 use crate::grpc::{check_prefix_quotas, check_write};
-use etcd_base::memory::shares;
 use etcd_base::types::etcd_error::EtcdError;
-use etcd_net::transport::Refusal;
 use etcd_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use etcd_proto::etcdserverpb::{
     Compare, LeaseGrantRequest, LeaseRevokeRequest, RangeRequest, RangeResponse, RequestOp,
@@ -28,7 +25,7 @@ use etcd_proto::etcdserverpb::{
 use etcd_proto::internal::TrimV2;
 use etcd_proto::internal::request::Op;
 use etcd_state::membership::TRIM_V2_LEVEL;
-use etcd_state::{ReadError, Response, quota};
+use etcd_state::{Response, quota};
 
 /// Poll interval of a v2 write that waits for old v2 history to be deleted to free quota.
 const TRIM_POLL: Duration = Duration::from_millis(10);
@@ -48,10 +45,6 @@ pub(super) struct Lookup {
     /// The first missing ancestor, or the path itself if only the node is missing.
     pub(super) missing: Option<Path>,
     pub(super) node: Option<Stored>,
-}
-
-pub(super) fn max_response_bytes() -> usize {
-    shares().v2_response
 }
 
 impl Store {
@@ -119,17 +112,8 @@ impl Store {
     /// Fails with [`Code::EventsCleared`] if a trim has passed the request's revision meanwhile.
     fn range(&self, request: &RangeRequest) -> Result<RangeResponse, V2Error> {
         let Backend { disk, reader, .. } = &*self.backend;
-        let read = disk.read(|| reader.range_within(request, max_response_bytes()));
-        let read = read.map_err(|error| match error {
-            ReadError::TooLarge(limit) => exceeded(
-                Refusal::ResponseSize,
-                format!(
-                    "the directory holds more than {limit} bytes, which is too much for one \
-                     response; read its keys and subdirectories separately"
-                ),
-            ),
-            error => V2Error::new(Code::RaftInternal, error),
-        })?;
+        let read = disk.read(|| reader.range(request));
+        let read = read.map_err(|error| V2Error::new(Code::RaftInternal, error))?;
         if request.revision < self.backend.reader.v2_trimmed() {
             return Err(V2Error::new(
                 Code::EventsCleared,

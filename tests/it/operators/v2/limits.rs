@@ -30,13 +30,26 @@ fn a_v2_write_beyond_a_limit_is_refused_before_it_can_fill_the_quota() {
     assert!(listing.contains(&format!(r#""key":"{deepest}","value":"first""#)), "{listing}");
 }
 
-#[test]
-fn a_v2_directory_that_is_too_large_to_list_can_be_deleted() {
-    let server = Server::start_with(&Kind::Ours, "http", &["--enable-v2"]);
+fn with_directory_of_29_megabytes(memory_limit: &str) -> Server {
+    let flags = ["--enable-v2", "--memory-limit", memory_limit];
+    let server = Server::start_with(&Kind::Ours, "http", &flags);
     let form = format!("value={}&noValueOnSuccess=true", "v".repeat(1_450_000));
-    for _ in 0..12 {
+    for _ in 0..20 {
         assert_eq!(send_form(server.address(), "POST", "/v2/keys/d", &form).status, 201);
     }
+    server
+}
+
+#[test]
+fn a_large_v2_directory_is_listed_while_memory_is_free() {
+    let server = with_directory_of_29_megabytes("256MiB");
+    let listing = request(server.address(), "GET", "/v2/keys/d");
+    assert_eq!((listing.status, listing.body.matches(r#""value":"v"#).count()), (200, 20));
+}
+
+#[test]
+fn a_v2_directory_that_is_too_large_to_list_can_be_deleted() {
+    let server = with_directory_of_29_megabytes("128MiB");
     let listing = request(server.address(), "GET", "/v2/keys/d");
     assert_eq!(listing.status, 400);
     assert!(
