@@ -223,7 +223,9 @@ impl Verifier<'_> {
         self.read.extend(replayed.segments.iter().map(|name| (name.folder.run, name.sequence)));
         job.report(Step::Hashes);
         loaded.finish(&engine, &replayed.metadata(), |lease| replayed.ttl(lease))?;
-        let (mut machine, reader) = offline::open_machine(engine, Purpose::Scan)?;
+        // See `Engine::load` for why it is reopened.
+        drop(engine);
+        let (mut machine, reader) = offline::open_machine(snapshot::open(&dir)?, Purpose::Scan)?;
         let mut appender = Appender { machine: &mut machine, last: &mut last };
         Ok((replayed.revision, compare(job, &replayed, &reader, &mut appender)?))
     }

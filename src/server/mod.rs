@@ -26,7 +26,6 @@ mod start;
 mod start_log;
 mod steps;
 mod stop;
-mod warm_up;
 mod watchdog;
 
 use std::sync::Arc;

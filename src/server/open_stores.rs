@@ -240,11 +240,7 @@ fn open_state(
         ..engine::Options::default()
     };
     let generations = log.data_dir.generations();
-    let defaults = state::Options::default();
-    // The block cache cannot grow with the store, so the value cache may grow in its stead.
-    let unused = engine.unused_cache_bytes(&log.data_dir.state());
     let options = state::Options {
-        cache_bytes: defaults.cache_bytes + unused as usize,
         checkpoint: Some(generations.checkpoint()),
         intake: Some(SnapshotInbox { generations, engine: engine.clone() }),
         quota: config.member.quota_backend_bytes,
@@ -252,7 +248,7 @@ fn open_state(
         pace: pace(config),
         supervisor: Some(supervisor.clone()),
         tokens: Arc::clone(&access.simple),
-        ..defaults
+        ..state::Options::default()
     };
     let open = || Ok(Engine::open(&log.data_dir.state(), &engine)?);
     Machine::open_with(open, engine.cipher.as_ref(), &options, registry)

@@ -400,7 +400,6 @@ fn start_maintenance(config: &Config, parts: &Shared<'_>) -> Lessor {
     .start(parts.supervisor);
     evict_old_events(parts.reader.clone(), parts.supervisor);
     release_unused(parts.reader.clone(), parts.supervisor);
-    super::warm_up::start(parts.reader.clone(), parts.supervisor);
     QuotaWatch {
         id: parts.node.id(),
         reader: parts.reader.clone(),

@@ -12,17 +12,13 @@ use etcd_storage::encryption::Cipher;
 use etcd_storage::engine::{self, Engine};
 use etcd_storage::new_data_dir::NewDataDir;
 
-/// Block cache size of a state database while it is filled.
-const CACHE: u64 = 1 << 20;
-
 /// Opens the state database of a new data directory.
 pub fn open(new: &NewDataDir) -> Result<Engine, StorageError> {
     open_at(&new.state(), new.cipher())
 }
 
-/// Opens a new state database with a minimal cache, since it is only written and read sequentially.
 pub fn open_at(folder: &Path, cipher: Option<Cipher>) -> Result<Engine, StorageError> {
-    Engine::open(folder, &engine::Options { cache_bytes: CACHE, cipher, ..Default::default() })
+    Engine::open(folder, &engine::Options { cipher, ..Default::default() })
 }
 
 /// Reads everything but the revision records from a snapshot.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use arc_swap::ArcSwap;
-use tokio::sync::{Notify, broadcast, watch};
+use tokio::sync::{broadcast, watch};
 
 use super::hash::baseline::Comparable;
 use super::hash::recent::RecentHashes;
@@ -29,8 +29,6 @@ pub(crate) struct Shared {
     pub(super) auth_changes: watch::Sender<()>,
     pub(super) recent: RecentEvents,
     pub(super) holds: Holds,
-    /// Signals that a warm-up of the value cache is due.
-    pub(super) warm_up: Notify,
     pub(super) tokens: Arc<SimpleTokens>,
     pub(super) quota: u64,
     /// Whether the published limits include a rate.

@@ -65,8 +65,7 @@ impl BulkLoad {
     pub fn finish(mut self) -> Result<Engine, StorageError> {
         self.send(Message::End)?;
         self.join()?;
-        // fjall pins the index blocks of ingested tables only when it opens them anew. Without
-        // that, a get would read an index of 100 KiB and more.
+        // See `Engine::load` for why it is reopened.
         let engine = Engine::open(&self.dir, &self.options)?;
         engine.set_expendable(true);
         Ok(engine)

@@ -3,7 +3,8 @@
 use fjall::KeyspaceCreateOptions;
 use fjall::config::BloomConstructionPolicy::BitsPerKey;
 use fjall::config::{
-    BlockSizePolicy, FilterPolicy, FilterPolicyEntry, PartitioningPolicy, PinningPolicy,
+    BlockSizePolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry, PartitioningPolicy,
+    PinningPolicy,
 };
 
 use etcd_base::failpoint::scaled;
@@ -31,9 +32,11 @@ const RECORDS_MEMTABLE: u64 = 32 << 20;
 /// and compaction cost depends on their share of the store.
 const MIN_MEMTABLE: u64 = 4 << 20;
 const STORED_PER_BUFFERED: u64 = 16;
-/// Block size for records. With fjall's default of 4 KiB, a scan takes twice the CPU, and a point
-/// lookup only a quarter less. An existing database keeps its original size.
-pub const RECORDS_BLOCK: u32 = 16 << 10;
+/// Block size for records. A point lookup reads and verifies a whole block. Smaller blocks would
+/// hardly make it cheaper, and would slow down scans.
+const RECORDS_BLOCK: u32 = 4 << 10;
+/// The block size of tables that earlier releases have written.
+pub const EARLIER_RECORDS_BLOCK: u32 = 16 << 10;
 /// Memtable size of the small keyspaces; frequent flushes let fjall remove old journals early.
 const OTHER_MEMTABLE: u64 = 8 << 20;
 
@@ -81,22 +84,27 @@ impl Space {
         scaled(if self == Self::Records { RECORDS_MEMTABLE } else { OTHER_MEMTABLE })
     }
 
+    /// `fjall_workarounds/stored_options.rs` passes the layout on to existing databases.
     pub(crate) fn tuning(self) -> KeyspaceCreateOptions {
-        let options = KeyspaceCreateOptions::default().max_memtable_size(self.max_memtable_bytes());
+        // There is no block cache, so indexes and filters stay in memory. They take under 1% of a
+        // table of records.
+        let options = KeyspaceCreateOptions::default()
+            .max_memtable_size(self.max_memtable_bytes())
+            .index_block_pinning_policy(PinningPolicy::all(true))
+            .filter_block_pinning_policy(PinningPolicy::all(true));
         match self {
-            // The key index never requests a missing record, so the last level needs no Bloom
-            // filters. Filters are partitioned: fjall builds an unpartitioned one under the lock
-            // that all reads and commits need, which took a second for a table with millions of
-            // tombstones.
             Self::Records => options
                 .data_block_size_policy(BlockSizePolicy::all(RECORDS_BLOCK))
-                .filter_block_partitioning_policy(PartitioningPolicy::all(true))
+                // To decompress a block for one record would double the cost of a list.
+                .data_block_compression_policy(CompressionPolicy::disabled())
+                .index_block_partitioning_policy(PartitioningPolicy::all(false))
+                // A compaction builds an unpartitioned filter under the lock that all reads and
+                // commits need, which takes a second for millions of tombstones. A flush does not.
+                .filter_block_partitioning_policy(PartitioningPolicy::new([false, true]))
                 // Record tables rarely overlap and move down the levels unchanged, so fjall's 19
-                // bits per key for level 0 would apply everywhere and crowd the block cache.
+                // bits per key for level 0 would apply everywhere.
                 .filter_policy(FilterPolicy::all(FilterPolicyEntry::Bloom(BitsPerKey(10.0))))
-                // Pin index blocks: they are 0.2% of a table, and cost four times as much to reload
-                // as a data block.
-                .index_block_pinning_policy(PinningPolicy::all(true))
+                // The key index never requests a missing record, so the last level needs no filters.
                 .expect_point_read_hits(true),
             _ => options,
         }

@@ -32,10 +32,7 @@ pub struct Shares {
     pub watch_fragments: usize,
     /// Writes that wait for their outcome.
     pub proposals: usize,
-    pub v2_response: usize,
     pub value_cache: usize,
-    /// Stays small, since the OS caches the files too.
-    pub block_cache: u64,
     /// One memtable.
     pub memtable: u64,
     /// Staged changes above which the writer commits them itself. The ceiling is enough for the
@@ -70,9 +67,7 @@ impl Shares {
             queued_events: share(1, 256),
             watch_fragments: share(2, 512),
             proposals: share(2, 256),
-            v2_response: share(4, 16),
             value_cache: 8 * part,
-            block_cache: share(2, 32) as u64,
             memtable: share(1, 32) as u64,
             staged: share(1, 16) as u64,
             gathered: share(2, 32) as u64,
@@ -91,7 +86,6 @@ impl Shares {
             // Changes and audit lines count twice: one batch is written while the next one fills.
             Role::Member | Role::Embedded => vec![
                 ("value_cache", self.value_cache as u64),
-                ("block_cache", self.block_cache),
                 ("memtables", MEMTABLES * self.memtable),
                 ("write_behind", 2 * (self.staged + self.gathered) + self.staged_behind_runs),
                 ("recent_events", self.recent_events as u64),
@@ -134,7 +128,7 @@ mod tests {
         unlimited.value_cache = 2 << 30;
         unlimited.fixed_pool = large.fixed_pool;
         assert_eq!(large, unlimited);
-        assert_eq!((large.block_cache, large.proposals), (32 << 20, 256 << 20));
+        assert_eq!((large.memtable, large.proposals), (32 << 20, 256 << 20));
     }
 
     #[test]

@@ -108,8 +108,8 @@ impl Defragmenter {
         }
     }
 
-    /// Returns the disk space of deleted records, unless there is very little. Takes seconds per
-    /// gigabyte of live data, and continues if the caller gives up.
+    /// Returns the disk space of deleted records, unless there is very little and no table is
+    /// outdated. Takes seconds per gigabyte of live data, and continues if the caller gives up.
     pub async fn run(&self) -> Result<(), DefragmentError> {
         let turn = Arc::clone(&self.turn).lock_owned().await;
         let (done, defragmented) = oneshot::channel();
@@ -124,7 +124,9 @@ impl Defragmenter {
     async fn in_turn(&self, turn: OwnedMutexGuard<u64>) -> Result<(), DefragmentError> {
         self.wait_for_compaction().await;
         let sizes = self.sizes().await;
-        if !is_worth_it(sizes, *turn) {
+        let reader = self.reader.clone();
+        let is_outdated = spawn_blocking(move || reader.engine().has_outdated_tables());
+        if !is_outdated.await.unwrap_or(false) && !is_worth_it(sizes, *turn) {
             self.took.observe(0.0);
             tracing::info!(
                 "current-db-size-bytes" = sizes.allocated,
@@ -235,7 +237,7 @@ fn next_pause(backoff: &mut Backoff, is_waste: bool) -> Duration {
 }
 
 /// Whether defragmenting frees enough: the files exceed the live data, or much was deleted since
-/// the last one, when `merged` bytes had been deleted. Compression can hide the first condition.
+/// the last one, when `merged` bytes had been deleted. Compressed tables can hide the first condition.
 fn is_worth_it(sizes: Sizes, merged: u64) -> bool {
     let waste = sizes.allocated.saturating_sub(sizes.stored()).max(sizes.freed.abs_diff(merged));
     waste > (sizes.stored() / 8).max(scaled(MIN_WASTE))

@@ -363,7 +363,7 @@ impl Running {
 }
 
 pub(super) fn engine_options() -> engine::Options {
-    engine::Options { cache_bytes: 1 << 20, worker_threads: 1, ..engine::Options::default() }
+    engine::Options { worker_threads: 1, ..engine::Options::default() }
 }
 
 fn open_state(data: &DataDir, registry: &Registry) -> Result<(Machine, Reader), StateError> {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use tokio::sync::{Notify, broadcast, watch};
+use tokio::sync::{broadcast, watch};
 
 use super::alarm::Alarms;
 use super::apply::Tables;
@@ -125,7 +125,6 @@ impl Machine {
             auth_changes: watch::Sender::new(()),
             recent: RecentEvents::new(revision, compacted, options.recent_bytes),
             holds: Holds::default(),
-            warm_up: Notify::new(),
             tokens: Arc::clone(&options.tokens),
             quota,
             has_rates: AtomicBool::new(tables.limits.has_rates()),

@@ -2,105 +2,76 @@
 //!
 //! A point lookup in fjall searches the tables and verifies a whole block for one record. Keys that
 //! were written one after another have neighbouring revisions, and a scan returns them far more
-//! cheaply. Scanned records bypass the value cache, so that a large range does not evict hot
-//! entries. Compaction scans too, because the quota needs the size of each deleted record.
+//! cheaply. Compaction scans too, because the quota needs the size of each deleted record.
 
-use std::cell::Cell;
 use std::ops::Bound;
 
 use bytes::Bytes;
 
-use super::record::{Accept, Fetch, Records, StoredKey, detached, weight};
+use super::cache::Admission;
+use super::record::{Accept, Records, StoredKey, detached, weight};
+use super::spare_cores;
 use crate::error::{ReadError, StateError};
 use etcd_base::types::revision::Revision;
 use etcd_storage::engine::{Batch, Space};
 
-/// Records that a scan may skip to reach the next wanted one. A point lookup costs about eight scan
+/// Records that a scan may skip to reach the next wanted one. A point lookup costs about three scan
 /// steps.
-const MAX_GAP: i64 = 4;
+const MAX_GAP: i64 = 3;
 /// Minimum run length for a scan, whose setup costs as much as a few point lookups.
 const MIN_SCAN_RUN: usize = 8;
-/// Records of a warm-up that a page may load for each of its own, which bounds the page's delay.
-const PRELOADED_PER_RECORD: usize = 8;
+/// The records that a thread reads at a time, which takes far longer than to start the thread.
+const PART_RECORDS: usize = 1024;
 
-pub(super) fn fetch_each<T>(
+/// Implements [`Fetch::fetch_each`](super::record::Fetch::fetch_each).
+pub(super) fn fetch_each<T: Send>(
     records: &Records,
     at: &[Revision],
     accept: &Accept<'_, T>,
 ) -> Result<Vec<T>, ReadError> {
-    fetch_with(records, at, accept, |at| records.fetch(at))
+    fetch_with(records, at, accept, records.cache.admission(at))
 }
 
-/// Like [`Fetch::fetch_each`], for records that are read once: none is added to the value cache.
-pub(crate) fn fetch_uncached<T>(
+/// Like [`fetch_each`], for records that are read once: none is added to the value cache.
+pub(crate) fn fetch_uncached<T: Send>(
     records: &Records,
     at: &[Revision],
     accept: &Accept<'_, T>,
 ) -> Result<Vec<T>, ReadError> {
-    fetch_with(records, at, accept, |at| records.load(at))
+    fetch_with(records, at, accept, |_, _, _| ())
 }
 
-/// Like [`Fetch::fetch_each`], for a page of a list. Before a point lookup it calls `warm_up`, which
-/// returns how many records it has loaded into the value cache.
-pub(super) fn fetch_page<T>(
-    records: &Records,
-    at: &[Revision],
-    caches_misses: bool,
-    warm_up: &dyn Fn() -> usize,
-    accept: &Accept<'_, T>,
-) -> Result<Vec<T>, ReadError> {
-    let allowance = Cell::new(at.len() * PRELOADED_PER_RECORD);
-    fetch_with(records, at, accept, |at| {
-        while allowance.get() > 0
-            && let loaded @ 1.. = warm_up()
-        {
-            allowance.set(allowance.get().saturating_sub(loaded));
-        }
-        if caches_misses {
-            return records.fetch(at);
-        }
-        match records.cache.get(at) {
-            None => records.load_missed(at),
-            cached => Ok(cached),
-        }
-    })
-}
-
-/// Takes records from the value cache, from scans, and those that are far apart from `get`.
-fn fetch_with<T>(
+/// Reads the records that the value cache lacks in revision order, and passes each to `admit`.
+fn fetch_with<T: Send>(
     records: &Records,
     at: &[Revision],
     accept: &Accept<'_, T>,
-    get: impl Fn(Revision) -> Result<Option<Bytes>, StateError>,
+    admit: Admission,
 ) -> Result<Vec<T>, ReadError> {
-    let mut found = Vec::with_capacity(at.len());
+    let mut found: Vec<Option<T>> = at.iter().map(|_| None).collect();
     let mut cold = Vec::new();
-    for (position, at) in at.iter().enumerate() {
+    for (at, slot) in at.iter().zip(&mut found) {
         match records.cache.get(*at) {
-            Some(record) => found.push(accept(*at, record)?),
-            None => {
-                cold.push((*at, position));
-                found.push(None);
+            Some(record) => *slot = accept(*at, record)?,
+            None => cold.push((*at, slot)),
+        }
+    }
+    cold.sort_unstable_by_key(|(at, _)| *at);
+    let take = |(at, slot): &mut (Revision, &mut Option<T>), record: Option<Bytes>| {
+        let record = record.ok_or(StateError::MissingRecord(*at))?;
+        admit(&records.cache, *at, &record);
+        accept(*at, record).map(|accepted| **slot = accepted)
+    };
+    spare_cores::try_for_each(cold.chunks_mut(PART_RECORDS), |part| {
+        for run in part.chunk_by_mut(|(one, _), (next, _)| are_near(*one, *next)) {
+            let key = |(at, _): &(Revision, _)| StoredKey::new(*at, false);
+            let scanned = scan(records, run, key, |one, record| take(one, record.map(detached)))?;
+            for one in run.iter_mut().skip(scanned) {
+                take(one, records.load(one.0)?)?;
             }
         }
-    }
-    cold.sort_unstable();
-    let mut take = |(at, position): (Revision, usize), record: Bytes| -> Result<(), ReadError> {
-        if let Some(slot) = found.get_mut(position) {
-            *slot = accept(at, record)?;
-        }
-        Ok(())
-    };
-    for run in cold.chunk_by(|(one, _), (next, _)| are_near(*one, *next)) {
-        let key = |(at, _): &(Revision, usize)| StoredKey::new(*at, false);
-        let scanned = scan(records, run, key, |wanted, record| {
-            take(*wanted, detached(record.ok_or(StateError::MissingRecord(wanted.0))?))
-        })?;
-        for wanted in run.iter().skip(scanned) {
-            let record = get(wanted.0)?;
-            take(*wanted, record.ok_or(StateError::MissingRecord(wanted.0))?)?;
-        }
-    }
+        Ok::<_, ReadError>(())
+    })?;
     Ok(found.into_iter().flatten().collect())
 }
 
@@ -113,7 +84,7 @@ pub(crate) fn delete_each(
 ) -> Result<u64, StateError> {
     let mut bytes = 0;
     let key = |(at, tombstone): &(Revision, bool)| StoredKey::new(*at, *tombstone);
-    let mut delete = |one: &(Revision, bool), record: Option<Bytes>| {
+    let mut delete = |one: &mut (Revision, bool), record: Option<Bytes>| {
         if let Some(record) = record {
             let key = key(one);
             batch.delete(Space::Records, key.as_bytes());
@@ -122,9 +93,9 @@ pub(crate) fn delete_each(
         }
         Ok::<_, StateError>(())
     };
-    for run in at.chunk_by(|(one, _), (next, _)| are_near(*one, *next)) {
+    for run in at.to_vec().chunk_by_mut(|(one, _), (next, _)| are_near(*one, *next)) {
         let scanned = scan(records, run, key, &mut delete)?;
-        for one in run.iter().skip(scanned) {
+        for one in run.iter_mut().skip(scanned) {
             delete(one, records.engine.get(Space::Records, key(one).as_bytes())?)?;
         }
     }
@@ -142,9 +113,9 @@ fn are_near(one: Revision, next: Revision) -> bool {
 /// records lie between them.
 fn scan<W, E: From<StateError>>(
     records: &Records,
-    run: &[W],
+    run: &mut [W],
     key: impl Fn(&W) -> StoredKey,
-    mut visit: impl FnMut(&W, Option<Bytes>) -> Result<(), E>,
+    mut visit: impl FnMut(&mut W, Option<Bytes>) -> Result<(), E>,
 ) -> Result<usize, E> {
     let (Some(first), Some(last)) = (run.first().map(&key), run.last().map(&key)) else {
         return Ok(0);
@@ -158,7 +129,7 @@ fn scan<W, E: From<StateError>>(
     let mut next = || pairs.next().transpose().map_err(StateError::from);
     let mut pair = next()?;
     let mut passes = run.len() * MAX_GAP as usize;
-    for (position, wanted) in run.iter().enumerate() {
+    for (position, wanted) in run.iter_mut().enumerate() {
         let key = key(wanted);
         while pair.as_ref().is_some_and(|(here, _)| here[..] < *key.as_bytes()) {
             if passes == 0 {
@@ -178,6 +149,8 @@ fn scan<W, E: From<StateError>>(
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
     use super::*;
     use crate::mvcc::cache::ValueCache;
     use crate::mvcc::record::read_key;
@@ -257,13 +230,16 @@ mod tests {
     fn the_first_refusal_ends_the_read() {
         let dir = tempfile::tempdir().unwrap();
         let (records, puts) = records(&dir, 0);
-        let seen = Cell::new(0);
+        let seen = AtomicUsize::new(0);
         let refuse = |_, _| -> Result<Option<()>, ReadError> {
-            seen.set(seen.get() + 1);
+            seen.fetch_add(1, Ordering::Relaxed);
             Err(ReadError::TooLarge(1))
         };
-        assert!(matches!(fetch_each(&records, &puts, &refuse), Err(ReadError::TooLarge(1))));
-        assert_eq!(seen.get(), 1);
+        assert!(matches!(
+            fetch_each(&records, &puts[..PART_RECORDS], &refuse),
+            Err(ReadError::TooLarge(1))
+        ));
+        assert_eq!(seen.into_inner(), 1);
     }
 
     #[test]

@@ -6,10 +6,9 @@
 //! The cache starts with a fraction of its budget and grows on read misses, so a write-only
 //! workload uses little memory. It starts over when it is hardly used.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasherDefault, Hasher};
 use std::mem::{replace, take};
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -30,8 +29,17 @@ const MAX_INITIAL_BYTES: usize = 10 << 20;
 /// A shard counts as unused if it has more records than this for each hit or insertion.
 const MAX_RECORDS_PER_USE: usize = 32;
 
+/// A read of up to this many records may be the head of a queue, which is read repeatedly. A longer
+/// list would evict the hot records, and its own before they are read again.
+const MAX_EVICTING_RECORDS: usize = 64;
+/// The number of pages of lists that are remembered.
+const MAX_PAGES: usize = 1 << 15;
+
+/// What a read does with a record that the cache lacked.
+pub(crate) type Admission = fn(&ValueCache, Revision, &Bytes);
+
 /// The memory that caching a record takes. The allocator has four sizes between two powers of two.
-pub(crate) fn entry_bytes(record_bytes: usize) -> usize {
+fn entry_bytes(record_bytes: usize) -> usize {
     let step = (record_bytes.next_power_of_two() / 8).max(1);
     record_bytes.next_multiple_of(step) + OVERHEAD
 }
@@ -40,17 +48,18 @@ pub(crate) fn entry_bytes(record_bytes: usize) -> usize {
 #[derive(Debug)]
 pub struct ValueCache {
     shards: Vec<Mutex<Shard>>,
-    budget: usize,
-    /// Recent point lookups in the database for records that are small enough to be cached.
-    misses: AtomicU64,
+    /// The oldest revision of each page that was read.
+    pages: Mutex<HashSet<Revision>>,
 }
 
 impl ValueCache {
     /// Creates a cache of at most `budget` bytes including overhead. Zero disables it.
     pub fn new(budget: usize) -> Self {
         let shard = || Mutex::new(Shard::new(budget / SHARDS));
-        let shards = std::iter::repeat_with(shard).take(SHARDS).collect();
-        Self { shards, budget, misses: AtomicU64::new(0) }
+        Self {
+            shards: std::iter::repeat_with(shard).take(SHARDS).collect(),
+            pages: Mutex::default(),
+        }
     }
 
     /// Caches a record unless it is large, evicting records that were not read recently.
@@ -71,46 +80,39 @@ impl ValueCache {
         }
     }
 
-    /// Caches a record that nobody has requested yet. Returns false if that would evict another.
-    pub(crate) fn preload(&self, at: Revision, record: Bytes) -> bool {
+    /// How a read of these records fills the cache. Most lists are read once, and then the fresh
+    /// memory would be wasted, and would cost a third of the read.
+    pub(crate) fn admission(&self, at: &[Revision]) -> Admission {
+        if at.len() <= MAX_EVICTING_RECORDS {
+            Self::insert_missed
+        } else if self.is_repeated(at) {
+            Self::insert_if_room
+        } else {
+            |_, _, _| ()
+        }
+    }
+
+    /// Notes that a page of a list is read, and returns whether it was read before. A page is known by
+    /// its oldest record, which is the least likely to change.
+    fn is_repeated(&self, page: &[Revision]) -> bool {
+        let Some(oldest) = page.iter().min() else { return false };
+        let mut pages = self.pages.lock();
+        if pages.len() >= MAX_PAGES {
+            pages.clear();
+        }
+        !pages.insert(*oldest)
+    }
+
+    /// Like [`Self::insert_missed`], unless that would evict another record.
+    fn insert_if_room(&self, at: Revision, record: &Bytes) {
         if record.len() <= MAX_RECORD_BYTES
             && let Some(shard) = self.shard(at)
         {
             let mut shard = shard.lock();
-            if shard.bytes + entry_bytes(record.len()) > shard.max_budget {
-                return false;
+            if shard.bytes + entry_bytes(record.len()) <= shard.max_budget {
+                shard.grow_and_insert(at, record.clone());
             }
-            shard.grow_and_insert(at, record);
         }
-        true
-    }
-
-    /// Whether a record is cached. This does not count as a use.
-    pub(crate) fn has(&self, at: Revision) -> bool {
-        self.shard(at).is_some_and(|shard| shard.lock().positions.contains_key(&at))
-    }
-
-    pub(crate) fn bytes(&self) -> usize {
-        self.shards.iter().map(|shard| shard.lock().bytes).sum()
-    }
-
-    /// The bytes by which the cache can still grow.
-    pub(crate) fn room(&self) -> usize {
-        self.budget.saturating_sub(self.bytes())
-    }
-
-    pub(crate) fn count_miss(&self, record: &[u8]) {
-        if record.len() <= MAX_RECORD_BYTES {
-            self.misses.fetch_add(1, Ordering::Relaxed);
-        }
-    }
-
-    pub(crate) fn misses(&self) -> u64 {
-        self.misses.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn reset_misses(&self) {
-        self.misses.store(0, Ordering::Relaxed);
     }
 
     pub fn get(&self, at: Revision) -> Option<Bytes> {
@@ -124,9 +126,8 @@ impl ValueCache {
         }
     }
 
-    /// Empties the shards that were hardly used since the last call, and forgets half of the misses.
+    /// Empties the shards that were hardly used since the last call.
     pub fn release_unused(&self) {
-        self.misses.store(self.misses() / 2, Ordering::Relaxed);
         self.release_if(|shard| {
             take(&mut shard.uses).saturating_mul(MAX_RECORDS_PER_USE) < shard.ring.len()
         });
@@ -134,7 +135,6 @@ impl ValueCache {
 
     /// Empties the cache. To evict a part would free little, since records share their pages.
     pub(crate) fn release_all(&self) {
-        self.reset_misses();
         self.release_if(|shard| !shard.ring.is_empty());
     }
 
@@ -277,6 +277,10 @@ mod tests {
         vec![7; size].into()
     }
 
+    fn bytes(cache: &ValueCache) -> usize {
+        cache.shards.iter().map(|shard| shard.lock().bytes).sum()
+    }
+
     fn same_shard(count: i64) -> impl Iterator<Item = Revision> {
         (0..count).map(|n| Revision::new(n * SHARDS as i64, 0))
     }
@@ -323,7 +327,7 @@ mod tests {
         let cache = ValueCache::new(8 << 30);
         let record = record(MAX_RECORD_BYTES);
         (0..10_000).for_each(|main| cache.insert(Revision::new(main, 0), &record));
-        assert!((MAX_INITIAL_BYTES / 2..=MAX_INITIAL_BYTES).contains(&cache.bytes()));
+        assert!((MAX_INITIAL_BYTES / 2..=MAX_INITIAL_BYTES).contains(&bytes(&cache)));
     }
 
     #[test]
@@ -351,6 +355,6 @@ mod tests {
         all().for_each(|at| cache.insert_missed(at, &record(6)));
         assert_eq!(read(6_400), 6_400);
         cache.release_all();
-        assert_eq!((read(6_400), cache.bytes()), (0, 0));
+        assert_eq!((read(6_400), bytes(&cache)), (0, 0));
     }
 }

@@ -13,6 +13,7 @@ pub mod recent_events;
 pub(super) mod compaction;
 pub(super) mod read;
 pub(super) mod record;
+mod spare_cores;
 mod tombstones;
 pub(super) mod write;
 

@@ -1,19 +1,17 @@
 //! MVCC records: their encoding, storage keys and retrieval.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::RwLock;
 
 use super::batched_reads;
-use super::cache::ValueCache;
+use super::cache::{Admission, ValueCache};
 use crate::error::{ReadError, StateError};
 use etcd_base::types::revision::Revision;
 use etcd_proto::mvccpb::KeyValue;
-use etcd_storage::engine::{Engine, RECORDS_BLOCK, Space};
+use etcd_storage::engine::{EARLIER_RECORDS_BLOCK, Engine, Space};
 
 /// Encodes a record as canonical protobuf: fields in number order, zero fields omitted. `HashKV`
 /// matches etcd's only with this form.
@@ -32,7 +30,11 @@ pub(crate) fn decode(at: Revision, record: Bytes) -> Result<KeyValue, StateError
 /// A record that holds little more memory than its length. As the database returns it, a small record
 /// keeps its whole block in memory.
 pub(crate) fn detached(record: Bytes) -> Bytes {
-    if record.len() < RECORDS_BLOCK as usize { Bytes::copy_from_slice(&record) } else { record }
+    if record.len() < EARLIER_RECORDS_BLOCK as usize {
+        Bytes::copy_from_slice(&record)
+    } else {
+        record
+    }
 }
 
 /// The storage key of a record: its revision, plus one marker byte for a tombstone.
@@ -60,7 +62,7 @@ pub(crate) fn read_key(key: &[u8]) -> Result<(Revision, bool), StateError> {
 }
 
 /// Converts a fetched record for a response, or filters it out with `None`.
-pub(crate) type Accept<'a, T> = dyn Fn(Revision, Bytes) -> Result<Option<T>, ReadError> + 'a;
+pub(crate) type Accept<'a, T> = dyn Fn(Revision, Bytes) -> Result<Option<T>, ReadError> + Sync + 'a;
 
 /// Looks up the `KeyValue` records that puts stored, by revision.
 pub(crate) trait Fetch {
@@ -73,8 +75,13 @@ pub(crate) trait Fetch {
     }
 
     /// Fetches many put records and returns what `accept` makes of them, in the order of `at`.
-    /// `accept` may be called in any order. Stops at its first error or at a missing record.
-    fn fetch_each<T>(&self, at: &[Revision], accept: &Accept<'_, T>) -> Result<Vec<T>, ReadError> {
+    /// `accept` may be called in any order, and on several threads. Stops at its first error or at a
+    /// missing record.
+    fn fetch_each<T: Send>(
+        &self,
+        at: &[Revision],
+        accept: &Accept<'_, T>,
+    ) -> Result<Vec<T>, ReadError> {
         let record = |at: Revision| -> Result<Option<T>, ReadError> {
             accept(at, self.fetch(at)?.ok_or(StateError::MissingRecord(at))?)
         };
@@ -86,8 +93,6 @@ pub(crate) trait Fetch {
 pub(crate) struct Records {
     pub(crate) engine: Engine,
     pub(crate) cache: ValueCache,
-    /// The records that the running warm-up of the cache has yet to load.
-    pub(crate) warm_up: Mutex<VecDeque<Revision>>,
     /// Snapshot exports hold this lock for reading; compaction needs it for writing before it
     /// deletes records.
     pub(crate) deletion_lock: Arc<RwLock<()>>,
@@ -95,42 +100,47 @@ pub(crate) struct Records {
 
 impl Records {
     pub(crate) fn new(engine: Engine, cache: ValueCache) -> Self {
-        Self { engine, cache, warm_up: Mutex::default(), deletion_lock: Arc::default() }
+        Self { engine, cache, deletion_lock: Arc::default() }
     }
 
     /// As [`Fetch::fetch_kv`] for a record that is no longer the newest of its key, and so must not
     /// make the cache grow.
     pub(crate) fn fetch_superseded(&self, at: Revision) -> Result<KeyValue, StateError> {
-        if let Some(record) = self.cache.get(at) {
-            return decode(at, record);
+        self.fetch_admitting(at, |_, _, _| ())
+    }
+
+    /// As [`Fetch::fetch_kv`], with `admit` for a record that the cache lacks.
+    pub(crate) fn fetch_admitting(
+        &self,
+        at: Revision,
+        admit: Admission,
+    ) -> Result<KeyValue, StateError> {
+        decode(at, self.get(at, admit)?.ok_or(StateError::MissingRecord(at))?)
+    }
+
+    fn get(&self, at: Revision, admit: Admission) -> Result<Option<Bytes>, StateError> {
+        match self.cache.get(at) {
+            None => Ok(self.load(at)?.inspect(|record| admit(&self.cache, at, record))),
+            cached => Ok(cached),
         }
-        decode(at, self.load(at)?.ok_or(StateError::MissingRecord(at))?)
     }
 
     /// Reads a record from the database.
     pub(super) fn load(&self, at: Revision) -> Result<Option<Bytes>, StateError> {
         Ok(self.engine.get(Space::Records, &at.to_bytes())?.map(detached))
     }
-
-    /// As [`Self::load`] for a record that a warm cache would have had.
-    pub(super) fn load_missed(&self, at: Revision) -> Result<Option<Bytes>, StateError> {
-        Ok(self.load(at)?.inspect(|record| self.cache.count_miss(record)))
-    }
 }
 
 impl Fetch for Records {
     fn fetch(&self, at: Revision) -> Result<Option<Bytes>, StateError> {
-        if let Some(record) = self.cache.get(at) {
-            return Ok(Some(record));
-        }
-        let record = self.load_missed(at)?;
-        if let Some(record) = &record {
-            self.cache.insert_missed(at, record);
-        }
-        Ok(record)
+        self.get(at, ValueCache::insert_missed)
     }
 
-    fn fetch_each<T>(&self, at: &[Revision], accept: &Accept<'_, T>) -> Result<Vec<T>, ReadError> {
+    fn fetch_each<T: Send>(
+        &self,
+        at: &[Revision],
+        accept: &Accept<'_, T>,
+    ) -> Result<Vec<T>, ReadError> {
         batched_reads::fetch_each(self, at, accept)
     }
 }

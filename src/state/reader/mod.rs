@@ -9,7 +9,6 @@ mod occupancy;
 mod response_size;
 mod stream;
 mod usage;
-mod warm_up;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -68,7 +67,7 @@ pub struct Sizes {
 }
 
 impl Sizes {
-    /// Bytes that the live records take on disk, before compression.
+    /// Bytes that the live records take on disk.
     pub fn stored(self) -> u64 {
         self.in_use + self.overhead
     }
@@ -116,11 +115,7 @@ impl Reader {
     fn read<T>(&self, read: impl Fn(&Published) -> Result<T, ReadError>) -> Result<T, ReadError> {
         loop {
             let state = self.shared.published.load();
-            let result = read(&state);
-            if warm_up::is_due(&state) {
-                self.shared.warm_up.notify_one();
-            }
-            match result {
+            match read(&state) {
                 Err(ReadError::State(StateError::MissingRecord(_)))
                     if self.shared.published.load().has_deleted_since(&state) => {}
                 result => return result,
@@ -158,8 +153,7 @@ impl Reader {
                 let is_final = !(1..state.v2_trim.revision).contains(&request.revision);
                 let counts = is_final.then_some(&*self.counts);
                 let budget = ByteBudget::new(limit);
-                let warm_up = || warm_up::advance(state);
-                read::range_stored(state.view(), &state.records, counts, request, &budget, &warm_up)
+                read::range_stored(state.view(), &state.records, counts, request, &budget)
             })
         })
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::error::{ReadError, StateError};
 use crate::mvcc::read::{self, View};
-use crate::mvcc::record::{Fetch, Records};
+use crate::mvcc::record::Records;
 use crate::shared::Shared;
 use etcd_base::types::opaque::Opaque;
 use etcd_base::types::range::{KeyRange, next_key};
@@ -122,12 +122,13 @@ impl RangeStream {
 
     fn load(&self, records: &Records, found: &[Revision]) -> Result<Vec<KeyValue>, StateError> {
         let mut kvs = Vec::with_capacity(found.len());
+        let admit = records.cache.admission(found);
         let mut bytes = 0;
         for at in found {
             if bytes >= self.wanted_bytes {
                 break;
             }
-            let kv = records.fetch_kv(*at)?;
+            let kv = records.fetch_admitting(*at, admit)?;
             let kv = if self.request.keys_only { read::without_value(&kv) } else { kv };
             bytes += kv.key.len() + kv.value.len();
             kvs.push(kv);

@@ -9,6 +9,7 @@ mod support;
 mod transfer;
 
 mod kv {
+    mod cold_reads;
     mod compaction;
     mod deferred_reads;
     mod history;
@@ -19,7 +20,6 @@ mod kv {
     mod txn;
     mod usage;
     mod v2_history;
-    mod warm_up;
 }
 
 mod limits {

@@ -14,10 +14,6 @@ use crate::keyspace::Space;
 use etcd_base::open_file_limit;
 use etcd_base::telemetry::engine_errors::EngineErrors;
 
-/// The block cache takes this share of the records' tables, because compactions fill it with deleted
-/// records whatever its size, and it never shrinks.
-const STORED_PER_CACHED: u64 = 4;
-const MIN_CACHE_BYTES: u64 = 8 << 20;
 /// The directory of [`Space::Records`] in a database.
 pub(super) const RECORDS: &str = "keyspaces/1";
 
@@ -35,18 +31,15 @@ pub(crate) struct Database {
 impl Database {
     /// Opens the database in `dir`. Its journals must have been checked and repaired.
     pub(super) fn open(dir: &Path, options: &Options) -> Result<Self, StorageError> {
-        Self::open_with_threads(dir, options, options.worker_threads.max(1))
+        Self::open_with_threads(dir, options.worker_threads.max(1))
     }
 
     /// As [`Self::open`], with this number of threads for flushes and compactions.
-    pub(super) fn open_with_threads(
-        dir: &Path,
-        options: &Options,
-        threads: usize,
-    ) -> Result<Self, StorageError> {
+    pub(super) fn open_with_threads(dir: &Path, threads: usize) -> Result<Self, StorageError> {
         let errors_before = EngineErrors::now();
         let db = fjall::Database::builder(dir)
-            .cache_size(options.cache_bytes - options.unused_cache_bytes(dir))
+            // The page cache has the blocks. To cache them again would slow down each miss.
+            .cache_size(0)
             .max_cached_files(Some(open_file_limit::for_tables()))
             .worker_threads_unchecked(threads)
             // Disables fjall's own memtable rotation for old journals; `writing.rs` does it at safe
@@ -96,16 +89,6 @@ impl Database {
     /// The highest sequence number in any table or memtable.
     pub(super) fn newest(&self) -> Option<u64> {
         self.spaces.iter().filter_map(|space| space.tree.get_highest_seqno()).max()
-    }
-}
-
-impl Options {
-    /// The part of [`Self::cache_bytes`] that the database in `dir` is too small for, if it is opened
-    /// now.
-    pub fn unused_cache_bytes(&self, dir: &Path) -> u64 {
-        let tables = dir.join(RECORDS).join("tables").read_dir().into_iter().flatten().flatten();
-        let stored: u64 = tables.filter_map(|table| Some(table.metadata().ok()?.len())).sum();
-        self.cache_bytes.saturating_sub(MIN_CACHE_BYTES.max(stored / STORED_PER_CACHED))
     }
 }
 

@@ -23,10 +23,11 @@ use super::fjall_workarounds::journal_repair;
 use super::fjall_workarounds::memtable_release::Memtables;
 pub use super::fjall_workarounds::pending_writes::Staged;
 use super::fjall_workarounds::pending_writes::{Changes, Pending};
+use super::fjall_workarounds::stored_options;
 use super::fjall_workarounds::verify;
 use super::fjall_workarounds::writeback::Writeback;
 use super::gradual_removal;
-pub use super::keyspace::{RECORDS_BLOCK, Space};
+pub use super::keyspace::{EARLIER_RECORDS_BLOCK, Space};
 pub(super) use database::Database;
 use database::{check_cut, check_last_batch};
 use etcd_base::failpoint::{self, Point, scaled};
@@ -42,8 +43,6 @@ const DELETE_CHUNK: usize = 4096;
 
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Size of fjall's block cache, if the database is large when it is opened.
-    pub cache_bytes: u64,
     /// fjall's threads for flushes and compactions; at least 1.
     pub worker_threads: usize,
     pub space: DiskSpace,
@@ -58,7 +57,6 @@ impl Default for Options {
     /// fjall would otherwise requeue in a busy loop.
     fn default() -> Self {
         Self {
-            cache_bytes: shares().block_cache,
             worker_threads: 3,
             space: DiskSpace::unlimited(),
             cipher: None,
@@ -100,6 +98,7 @@ impl Engine {
         foreign::clear_way(dir)?;
         verify::manifests(dir)?;
         let Tail { last, cut, .. } = obsolete_journals::repair_or_remove(dir, options)?;
+        stored_options::update(dir)?;
         // Read first, because fjall begins to flush as soon as it is open.
         let listed = verify::listed_tables(&dir.join(database::RECORDS)).unwrap_or_default();
         let database = Database::open(dir, options)?;
@@ -227,7 +226,7 @@ impl Engine {
         journal_repair::mark_unsynced(&self.inner.dir);
     }
 
-    /// The newest value of `key`. It may share memory with a cached block of a few KiB.
+    /// The newest value of `key`. It may keep a block of a few KiB in memory.
     pub fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         if let Some(value) = self.inner.pending.get(space, key) {
             return Ok(value);
@@ -282,7 +281,8 @@ impl Engine {
     }
 
     /// Bulk-loads ascending pairs directly into tables of an empty database, and returns their
-    /// number. They become visible and durable together.
+    /// number. They become visible and durable together. Gets are slow until the database is reopened,
+    /// because only then does fjall keep the indexes of these tables in memory.
     pub fn load<E: From<StorageError>>(
         &self,
         space: Space,

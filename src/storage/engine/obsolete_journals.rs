@@ -49,7 +49,7 @@ pub(super) fn repair_or_remove(dir: &Path, options: &Options) -> Result<Tail, St
 fn is_whole(dir: &Path, options: &Options, last: Option<u64>) -> Result<bool, StorageError> {
     repair(dir)?;
     // Without threads fjall flushes nothing, so the tables stay as they are.
-    let database = Database::open_with_threads(dir, options, 0)?;
+    let database = Database::open_with_threads(dir, 0)?;
     let is_flushed = database.space(Space::Meta).tree.get_highest_persisted_seqno() >= last;
     let engine = Engine::around(database, dir, options, None, None);
     let database = engine.database()?;

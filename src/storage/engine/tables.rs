@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
-use super::{Database, Engine};
+use fjall::{AbstractTree, CompressionType};
+
+use super::{Database, EARLIER_RECORDS_BLOCK, Engine, Space};
 use crate::damage::{DamageRecord, is_unreadable};
 use crate::error::StorageError;
 use crate::fjall_workarounds::verify::{self, is_damage};
@@ -43,6 +45,19 @@ impl Engine {
         let database = self.database()?;
         let tables = verify::tables(&database.spaces).into_iter();
         Ok(tables.map(|(path, checksum)| Table { path, checksum }).collect())
+    }
+
+    /// Whether a [merge](Self::merge) would speed up reads, because a table of records is compressed
+    /// or has large blocks of several records. A mix of tiny and huge records also looks like that.
+    pub fn has_outdated_tables(&self) -> bool {
+        let Ok(database) = self.database() else { return false };
+        let version = database.space(Space::Records).tree.current_version();
+        version.iter_tables().map(|table| &table.metadata).any(|table| {
+            let blocks = table.data_block_count;
+            let has_large_blocks = table.file_size >= blocks * u64::from(EARLIER_RECORDS_BLOCK);
+            table.data_block_compression != CompressionType::None
+                || (has_large_blocks && table.item_count >= 2 * blocks + 2)
+        })
     }
 
     /// May also fail because a manifest is replaced meanwhile, and then with another error next time.

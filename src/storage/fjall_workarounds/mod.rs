@@ -8,6 +8,7 @@
 //! | `table_archive` | allocates before it verifies a section list | the `sfa` trailer, the manifest's `tables` section, a table's `meta` section |
 //! | `verify` | does not verify manifests, names no damaged file | `keyspaces/N/{current,vN,tables}`, error variants |
 //! | `foreign` | fails on unexpected names, or deletes the files | the names of its files, and which others it ignores |
+//! | `stored_options` | ignores new options for an existing keyspace | the keys and values of options in `keyspaces/0` |
 //! | `write_stall` | can stall a commit for ever | its limits of 4 sealed memtables and 30 runs |
 //! | `pending_writes` | syncs under the locks that commits need | the public API only |
 //! | `memtable_release` | frees memtables under those locks | `active_memtable` returns an `Arc` |
@@ -34,6 +35,7 @@ pub(super) mod journal;
 pub(super) mod journal_repair;
 pub(super) mod memtable_release;
 pub(super) mod pending_writes;
+pub(super) mod stored_options;
 pub(super) mod table_archive;
 pub(super) mod verify;
 pub(super) mod write_stall;

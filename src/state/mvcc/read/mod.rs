@@ -4,12 +4,12 @@ mod encoded_kvs;
 mod page_counts;
 pub(crate) mod sizes;
 
-use std::cell::Cell;
 use std::ops::ControlFlow;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 
-use super::batched_reads::fetch_page;
 use super::index::{KeyMeta, Root};
 use super::record::{Fetch, Records, decode};
 use crate::error::ReadError;
@@ -45,7 +45,7 @@ impl View<'_> {
 /// The memory budget of one read, covering index results and fetched records.
 pub(crate) struct ByteBudget {
     limit: usize,
-    left: Cell<usize>,
+    left: AtomicUsize,
 }
 
 /// Overhead per matching key in the result vectors, besides the key and value bytes.
@@ -53,24 +53,23 @@ const KEY_BYTES: usize = size_of::<Found>() + size_of::<KeyValue>();
 
 impl ByteBudget {
     pub(crate) fn new(limit: usize) -> Self {
-        Self { limit, left: Cell::new(limit) }
+        Self { limit, left: AtomicUsize::new(limit) }
     }
 
     /// Charges `bytes` to the read's memory budget, or fails with [`ReadError::TooLarge`].
     pub(crate) fn take(&self, bytes: usize) -> Result<(), ReadError> {
-        let left = self.left.get().checked_sub(bytes);
-        self.left.set(left.ok_or(ReadError::TooLarge(self.limit))?);
-        Ok(())
+        let taken = self.left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(bytes));
+        taken.map(drop).map_err(|_| ReadError::TooLarge(self.limit))
     }
 
     /// Fails unless reads of these sizes would fit together. Charges nothing.
     pub(crate) fn check(&self, sizes: impl IntoIterator<Item = usize>) -> Result<(), ReadError> {
-        let left = sizes.into_iter().try_fold(self.left.get(), usize::checked_sub);
+        let left = sizes.into_iter().try_fold(self.left.load(Relaxed), usize::checked_sub);
         left.map(drop).ok_or(ReadError::TooLarge(self.limit))
     }
 
     fn give_back(&self, bytes: usize) {
-        self.left.set(self.left.get() + bytes);
+        self.left.fetch_add(bytes, Relaxed);
     }
 
     /// Charges the size of a key and its value to the read's memory budget.
@@ -84,12 +83,6 @@ impl ByteBudget {
 const PAGE: usize = 1024;
 /// A sorted range with a limit gathers at least twice this many keys between two sorts.
 const MIN_SORTED: usize = 64;
-
-/// Keys in a range above which its pages bypass the value cache. Such a list would evict the hot
-/// records, and its own before they are read again.
-const MAX_CACHED_KEYS: i64 = 1 << 15;
-/// A page of up to this many keys is cached anyway: it may be the head of a queue, read repeatedly.
-const MAX_CACHED_PAGE: usize = 64;
 
 /// A response header with only the revision set; the API layer fills in the rest.
 pub(crate) fn header(revision: i64) -> Option<ResponseHeader> {
@@ -113,7 +106,6 @@ pub(crate) fn range_stored(
     counts: Option<&PageCounts>,
     request: &RangeRequest,
     budget: &ByteBudget,
-    warm_up: &dyn Fn() -> usize,
 ) -> Result<RangeResult, ReadError> {
     let plan = Plan { counts, ..Plan::new(request, budget)? };
     let rev = view.resolve(request.revision)?;
@@ -143,11 +135,7 @@ pub(crate) fn range_stored(
         counts.note(&plan.range, rev, response.count.cast_unsigned());
     }
     let accept = |_, record: Bytes| budget.take(record.len()).map(|()| Some(record));
-    result.records = if at.len() > MAX_CACHED_PAGE {
-        fetch_page(records, &at, response.count <= MAX_CACHED_KEYS, warm_up, &accept)?
-    } else {
-        records.fetch_each(&at, &accept)?
-    };
+    result.records = records.fetch_each(&at, &accept)?;
     Ok(result)
 }
 
