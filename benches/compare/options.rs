@@ -32,7 +32,8 @@ usage: cargo bench --bench compare -- [OPTIONS]
                      restore; fairness: a modest client beside a flood; fleet: a service registry
                      through a rolling restart; moving: ours is started on the directories of the
                      first reference; aged: lists and gets by etcd's Go client, on a plain, an
-                     encrypted and a tenfold store; other. Default: all but record
+                     encrypted and a tenfold store, and on two of manifests; other.
+                     Default: all but record
   --only TEXT        only workloads with TEXT in `^NAME, N in flight`; may be given several times
   --keys N,N         sizes of the big loads (1000000,5000000)
   --clients N,N      sizes of the registry (3000,10000)

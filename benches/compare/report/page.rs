@@ -137,7 +137,25 @@ const AGED: &[Table] = &[
         "ten times as many keys",
         &aged("aged tenfold: first", "aged tenfold: lists", "aged tenfold: gets"),
     ),
+    (
+        "200,000 manifests of 1 KiB",
+        &paged("aged small manifests: first", "aged small manifests: pages"),
+    ),
+    (
+        "60,000 manifests of 6 KB",
+        &paged("aged large manifests: first", "aged large manifests: pages"),
+    ),
 ];
+
+const fn paged(first: &'static str, later: &'static str) -> [Line; 5] {
+    [
+        (first, Figure::Rate, "first list, keys/s"),
+        (first, Figure::Cpu, "server CPU, µs/key"),
+        (first, Figure::Disk, "database size, MB"),
+        (later, Figure::Rate, "later lists, keys/s"),
+        (later, Figure::Cpu, "server CPU, µs/key"),
+    ]
+}
 
 const fn aged(first: &'static str, lists: &'static str, gets: &'static str) -> [Line; 8] {
     [

@@ -142,8 +142,8 @@ pub(crate) enum Baseline {
 #[derive(Clone, Copy, Debug)]
 enum Kind {
     Operation(Operation),
-    /// Reads by the Go client among so many keys.
-    Aged(Reads, u64),
+    /// Reads by the Go client.
+    Aged(Reads, Contents),
     Kubernetes,
     FanOut,
     Idle,
@@ -259,7 +259,7 @@ impl Workload {
             Kind::Operation(operation) if operation != Operation::Put => {
                 Some(Contents::small_values(operation.stored(scale)))
             }
-            Kind::Aged(_, keys) => Some(Contents { keys, value_bytes: aged::VALUE_BYTES }),
+            Kind::Aged(_, contents) => Some(contents),
             Kind::Connect => Some(Contents::small_values(KEYS)),
             _ => None,
         }

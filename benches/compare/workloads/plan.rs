@@ -4,6 +4,7 @@ use crate::feature::Feature;
 use crate::options::Options;
 use crate::server::Layout;
 use crate::workloads::aged::Reads;
+use crate::workloads::aging::{Contents, Values};
 use crate::workloads::big::grouped;
 use crate::workloads::cost::Load;
 use crate::workloads::distant::Role;
@@ -131,23 +132,28 @@ fn production() -> Vec<Workload> {
 
 /// Lists and gets by etcd's Go client. Only ours encrypts.
 fn aged(keys: u64) -> Vec<Workload> {
+    let random = |keys| Contents::random(keys, 1_024);
+    let manifests = |keys, value_bytes| Contents { keys, value_bytes, values: Values::Manifests };
+    let prefixes = [
+        ("first lists", 4, Reads::FirstLists),
+        ("lists", 4, Reads::Lists),
+        ("gets", 32, Reads::Gets),
+    ];
+    let pages = [("first pages", 1, Reads::FirstPages), ("pages", 1, Reads::Pages)];
     let mut plan = Vec::new();
-    for (store, keys, feature) in [
-        ("plain", keys, None),
-        ("encrypted", keys, Some(Feature::Encryption)),
-        ("tenfold", 10 * keys, None),
+    for (store, contents, feature, workloads) in [
+        ("plain", random(keys), None, &prefixes[..]),
+        ("encrypted", random(keys), Some(Feature::Encryption), &prefixes),
+        ("tenfold", random(10 * keys), None, &prefixes),
+        ("small manifests", manifests(keys, 1_024), None, &pages),
+        ("large manifests", manifests(keys * 3 / 10, 6_000), None, &pages),
     ] {
-        for (name, in_flight, reads) in [
-            ("first lists", 4, Reads::FirstLists),
-            ("lists", 4, Reads::Lists),
-            ("gets", 32, Reads::Gets),
-        ] {
+        for &(name, in_flight, reads) in workloads {
             let name = format!("aged {store}: {name}");
             plan.push(Workload {
                 set: Set::Aged,
-                once: reads == Reads::FirstLists,
                 feature,
-                ..Workload::new(&name, in_flight, 1, Kind::Aged(reads, keys))
+                ..Workload::new(&name, in_flight, 1, Kind::Aged(reads, contents))
             });
         }
     }

@@ -186,7 +186,7 @@ impl Store {
         timeout: Duration,
     ) -> Result<Outcome, Error> {
         server.revive_ended()?;
-        let stored = Contents { keys: self.keys, value_bytes: VALUE_BYTES };
+        let stored = Contents::random(self.keys, VALUE_BYTES);
         if action == List {
             stored.overwrite_and_compact(&server.connect(identity, 1).await?).await?;
             aging::restart(server, identity).await?;

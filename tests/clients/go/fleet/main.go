@@ -43,6 +43,7 @@ var (
 	valueBytes = flag.Int("value-bytes", 10_000, "size of each value that is put or read")
 	storedKeys = flag.Int("keys", 200_000, "keys that there are to read")
 	listDigits = flag.Int("list-digits", 0, "a read lists the keys that differ in so many last digits")
+	pageKeys   = flag.Int64("page-keys", 0, "a read lists all keys instead, in pages of so many")
 )
 
 func main() {

@@ -19,9 +19,9 @@ type reads struct {
 	*client
 	// Keys in each response.
 	size int
-	// The first lists have different prefixes, so that none finds what another has cached.
-	unread []int
-	sent   atomic.Int64
+	// Lists take the prefixes in turn, so that none of the first finds what another has cached.
+	order []int
+	sent  atomic.Int64
 }
 
 func newReads(urls []string, config *tls.Config) (l load, err error) {
@@ -30,16 +30,19 @@ func newReads(urls []string, config *tls.Config) (l load, err error) {
 		return nil, fmt.Errorf("--list-digits is %d, which does not fit %d keys", *listDigits, *storedKeys)
 	}
 	if r.size > 1 {
-		r.unread = rand.Perm(*storedKeys / r.size)
+		r.order = rand.Perm(*storedKeys / r.size)
 	}
 	r.client, err = connected(urls, config)
 	return r, err
 }
 
 func (r *reads) step(ctx context.Context, _ int) error {
+	if *pageKeys > 0 {
+		return r.listInPages(ctx)
+	}
 	group := rand.IntN(*storedKeys / r.size)
-	if turn := int(r.sent.Add(1)) - 1; turn < len(r.unread) {
-		group = r.unread[turn]
+	if len(r.order) > 0 {
+		group = r.order[int(r.sent.Add(1)-1)%len(r.order)]
 	}
 	key := fmt.Sprintf("%s%0*d", *prefix, keyDigits-*listDigits, group)
 	var options []clientv3.OpOption
@@ -53,6 +56,36 @@ func (r *reads) step(ctx context.Context, _ int) error {
 	if len(found.Kvs) != r.size {
 		return fmt.Errorf("%s has %d of %d keys", key, len(found.Kvs), r.size)
 	}
+	return checkValues(found)
+}
+
+// Lists all keys at one revision, as a Kubernetes API server does.
+func (r *reads) listInPages(ctx context.Context) error {
+	from, end := *prefix, clientv3.WithRange(clientv3.GetPrefixRangeEnd(*prefix))
+	revision, listed := int64(0), 0
+	for more := true; more; {
+		page, err := r.Get(ctx, from, end, clientv3.WithLimit(*pageKeys), clientv3.WithRev(revision))
+		if err != nil {
+			return err
+		}
+		if err := checkValues(page); err != nil {
+			return err
+		}
+		listed += len(page.Kvs)
+		if more = page.More; more {
+			from = string(page.Kvs[len(page.Kvs)-1].Key) + "\x00"
+		}
+		if revision == 0 {
+			revision = page.Header.Revision
+		}
+	}
+	if listed != *storedKeys {
+		return fmt.Errorf("the pages have %d of %d keys", listed, *storedKeys)
+	}
+	return nil
+}
+
+func checkValues(found *clientv3.GetResponse) error {
 	for _, kv := range found.Kvs {
 		if len(kv.Value) != *valueBytes {
 			return fmt.Errorf("%s has %d of %d bytes", kv.Key, len(kv.Value), *valueBytes)
