@@ -47,8 +47,29 @@ pub fn json(body: &impl Serialize) -> Response {
 /// A 200 response whose JSON body ends with a newline.
 pub(crate) fn json_line(body: &impl Serialize) -> Response {
     let kind = HeaderValue::from_static("application/json");
-    let text = serde_json::to_string(body).unwrap_or_default();
-    with(StatusCode::OK, [(CONTENT_TYPE, kind)], text + "\n")
+    // A buffer that grows would be in memory twice for a moment.
+    let mut length = Length(1);
+    let _ = serde_json::to_writer(&mut length, body);
+    let mut text = Vec::with_capacity(length.0);
+    if serde_json::to_writer(&mut text, body).is_err() {
+        text.clear();
+    }
+    text.push(b'\n');
+    with(StatusCode::OK, [(CONTENT_TYPE, kind)], text)
+}
+
+/// Counts the bytes that are written to it.
+struct Length(usize);
+
+impl std::io::Write for Length {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        self.0 += bytes.len();
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
 }
 
 pub(crate) fn not_found() -> Response {

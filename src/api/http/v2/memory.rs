@@ -28,8 +28,8 @@ const MAX_FORM_BYTES: usize = 2 << 20;
 const FORM_TIMEOUT: Duration = Duration::from_secs(60);
 /// What a node takes beside its key and value.
 const NODE_BYTES: u64 = 256;
-/// The records, the nodes and a growing buffer of their JSON are in memory together.
-const COPIES: usize = 4;
+/// The nodes are in memory beside their JSON, in which a control character takes six bytes.
+const COPIES: usize = 7;
 
 /// Reads the request's form once there is memory for it.
 pub(super) async fn read_form(

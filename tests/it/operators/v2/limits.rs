@@ -42,7 +42,7 @@ fn with_directory_of_29_megabytes(memory_limit: &str) -> Server {
 
 #[test]
 fn a_large_v2_directory_is_listed_while_memory_is_free() {
-    let server = with_directory_of_29_megabytes("256MiB");
+    let server = with_directory_of_29_megabytes("512MiB");
     let listing = request(server.address(), "GET", "/v2/keys/d");
     assert_eq!((listing.status, listing.body.matches(r#""value":"v"#).count()), (200, 20));
 }
