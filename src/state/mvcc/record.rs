@@ -106,16 +106,7 @@ impl Records {
     /// As [`Fetch::fetch_kv`] for a record that is no longer the newest of its key, and so must not
     /// make the cache grow.
     pub(crate) fn fetch_superseded(&self, at: Revision) -> Result<KeyValue, StateError> {
-        self.fetch_admitting(at, |_, _, _| ())
-    }
-
-    /// As [`Fetch::fetch_kv`], with `admit` for a record that the cache lacks.
-    pub(crate) fn fetch_admitting(
-        &self,
-        at: Revision,
-        admit: Admission,
-    ) -> Result<KeyValue, StateError> {
-        decode(at, self.get(at, admit)?.ok_or(StateError::MissingRecord(at))?)
+        decode(at, self.get(at, |_, _, _| ())?.ok_or(StateError::MissingRecord(at))?)
     }
 
     fn get(&self, at: Revision, admit: Admission) -> Result<Option<Bytes>, StateError> {

@@ -5,8 +5,8 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use crate::error::{ReadError, StateError};
-use crate::mvcc::read::{self, View};
-use crate::mvcc::record::Records;
+use crate::mvcc::read::{self, ByteBudget, View};
+use crate::mvcc::record::{Fetch, Records, decode};
 use crate::shared::Shared;
 use etcd_base::types::opaque::Opaque;
 use etcd_base::types::range::{KeyRange, next_key};
@@ -86,7 +86,7 @@ impl RangeStream {
             let state = self.shared.published.load_full();
             let (found, resume) = self.find(state.view(), range)?;
             match self.load(&state.records, &found) {
-                Err(StateError::MissingRecord(_))
+                Err(ReadError::State(StateError::MissingRecord(_)))
                     if self.shared.published.load().has_deleted_since(&state) => {}
                 kvs => {
                     let kvs = kvs?;
@@ -120,29 +120,33 @@ impl RangeStream {
         Ok((found, resume))
     }
 
-    fn load(&self, records: &Records, found: &[Revision]) -> Result<Vec<KeyValue>, StateError> {
-        let mut kvs = Vec::with_capacity(found.len());
-        let admit = records.cache.admission(found);
-        let mut bytes = 0;
-        for at in found {
-            if bytes >= self.wanted_bytes {
-                break;
-            }
-            let kv = records.fetch_admitting(*at, admit)?;
-            let kv = if self.request.keys_only { read::without_value(&kv) } else { kv };
-            bytes += kv.key.len() + kv.value.len();
-            kvs.push(kv);
+    /// Reads the first of the records, until they reach the target size.
+    fn load(&self, records: &Records, found: &[Revision]) -> Result<Vec<KeyValue>, ReadError> {
+        let max_bytes =
+            if found.len() > 1 { self.wanted_bytes.saturating_mul(2) } else { usize::MAX };
+        let budget = ByteBudget::new(max_bytes);
+        let keys_only = self.request.keys_only;
+        let fetched = records.fetch_each(found, &|at, record| {
+            let kv = decode(at, record)?;
+            budget.take_kv(if keys_only { read::without_value(&kv) } else { kv }).map(Some)
+        });
+        if let Err(ReadError::TooLarge(_)) = fetched {
+            return self.load(records, found.split_at(found.len() / 2).0);
         }
+        let mut kvs = fetched?;
+        let mut bytes = 0;
+        kvs.retain(|kv| {
+            let fits = bytes < self.wanted_bytes;
+            bytes += kv.key.len() + kv.value.len();
+            fits
+        });
         Ok(kvs)
     }
 
     fn adapt(&mut self, kvs: &[KeyValue]) {
         let bytes: usize = kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
-        if bytes < self.wanted_bytes / 2 {
-            self.keys = self.keys.saturating_mul(2);
-        } else if bytes > self.wanted_bytes.saturating_mul(2) {
-            self.keys = (self.keys / 2).max(1);
-        }
+        // After a chunk that was cut, more keys would be read in vain.
+        self.keys = kvs.len().max(1) * if bytes < self.wanted_bytes / 2 { 2 } else { 1 };
     }
 }
 
