@@ -21,7 +21,7 @@ use super::filesystem_quota::{Available, Capacity, Quotas};
 /// Bytes kept free in addition to the memtables and a merge: a WAL segment, and the staged changes.
 const MARGIN: u64 = 32 << 20;
 /// About what a fjall compaction writes before it frees anything. It cannot write more than the
-/// tables hold.
+/// tables hold, unless an earlier release has compressed them.
 const MAX_MERGE: u64 = 224 << 20;
 /// Writes to the state database stop below this many free bytes.
 const MIN_FREE: u64 = 1 << 20;

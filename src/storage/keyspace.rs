@@ -37,6 +37,8 @@ const STORED_PER_BUFFERED: u64 = 16;
 const RECORDS_BLOCK: u32 = 4 << 10;
 /// The block size of tables that earlier releases have written.
 pub const EARLIER_RECORDS_BLOCK: u32 = 16 << 10;
+/// Block size of the small keyspaces, which the block cache takes.
+const OTHER_BLOCK: u32 = 1 << 10;
 /// Memtable size of the small keyspaces; frequent flushes let fjall remove old journals early.
 const OTHER_MEMTABLE: u64 = 8 << 20;
 
@@ -86,8 +88,8 @@ impl Space {
 
     /// `fjall_workarounds/stored_options.rs` passes the layout on to existing databases.
     pub(crate) fn tuning(self) -> KeyspaceCreateOptions {
-        // There is no block cache, so indexes and filters stay in memory. They take under 1% of a
-        // table of records.
+        // The block cache has no room for indexes and filters, so they stay in memory. They take 1%
+        // to 2% of a table of records.
         let options = KeyspaceCreateOptions::default()
             .max_memtable_size(self.max_memtable_bytes())
             .index_block_pinning_policy(PinningPolicy::all(true))
@@ -106,7 +108,7 @@ impl Space {
                 .filter_policy(FilterPolicy::all(FilterPolicyEntry::Bloom(BitsPerKey(10.0))))
                 // The key index never requests a missing record, so the last level needs no filters.
                 .expect_point_read_hits(true),
-            _ => options,
+            _ => options.data_block_size_policy(BlockSizePolicy::all(OTHER_BLOCK)),
         }
     }
 }

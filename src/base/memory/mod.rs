@@ -199,7 +199,7 @@ pub fn register_metrics(registry: &Registry) {
         // These four have the pool for clients in common.
         let pool = usable(limit().bytes);
         let of_clients = ["requests", "responses", "streams", "accounts"].map(|name| (name, pool));
-        // A member has no block cache, but dashboards may ask for its size.
+        // A member's block cache has only some kilobytes, but dashboards may ask for its size.
         let unused = (shares().role != Role::Proxy).then_some(("block_cache", 0));
         for (name, bytes) in of_clients.into_iter().chain(shares().list()).chain(unused) {
             gauge.with_label_values(&[name]).set(signed(bytes));

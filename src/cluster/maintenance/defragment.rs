@@ -124,9 +124,7 @@ impl Defragmenter {
     async fn in_turn(&self, turn: OwnedMutexGuard<u64>) -> Result<(), DefragmentError> {
         self.wait_for_compaction().await;
         let sizes = self.sizes().await;
-        let reader = self.reader.clone();
-        let is_outdated = spawn_blocking(move || reader.engine().has_outdated_tables());
-        if !is_outdated.await.unwrap_or(false) && !is_worth_it(sizes, *turn) {
+        if !is_worth_it(sizes, *turn) && !self.can_speed_up(sizes).await {
             self.took.observe(0.0);
             tracing::info!(
                 "current-db-size-bytes" = sizes.allocated,
@@ -140,6 +138,14 @@ impl Defragmenter {
             return Err(DefragmentError::NoSpace { needed });
         }
         self.merge(turn, sizes).await.unwrap_or(Err(DefragmentError::Stopped))
+    }
+
+    /// Whether tables are outdated, and the disk has ample space for the larger new ones.
+    async fn can_speed_up(&self, sizes: Sizes) -> bool {
+        let reader = self.reader.clone();
+        let space = self.space.clone();
+        let check = move || reader.engine().has_outdated_tables() && space.takes(sizes.stored());
+        spawn_blocking(check).await.unwrap_or(false)
     }
 
     async fn sizes(&self) -> Sizes {

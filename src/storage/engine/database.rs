@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 
 use super::checksums::Checksums;
 use super::{Options, StorageError};
+use crate::fjall_workarounds::block_cache;
 use crate::fjall_workarounds::journal::Cut;
 use crate::keyspace::Space;
 use etcd_base::open_file_limit;
@@ -38,8 +39,7 @@ impl Database {
     pub(super) fn open_with_threads(dir: &Path, threads: usize) -> Result<Self, StorageError> {
         let errors_before = EngineErrors::now();
         let db = fjall::Database::builder(dir)
-            // The page cache has the blocks. To cache them again would slow down each miss.
-            .cache_size(0)
+            .cache_size(block_cache::bytes())
             .max_cached_files(Some(open_file_limit::for_tables()))
             .worker_threads_unchecked(threads)
             // Disables fjall's own memtable rotation for old journals; `writing.rs` does it at safe

@@ -88,6 +88,8 @@ struct Inner {
     expendable: AtomicBool,
     dir: PathBuf,
     last_in_tables: Option<Bytes>,
+    /// Tables that were created before this time have the layout of an earlier release.
+    layout_since: u128,
     _writeback: Option<Writeback>,
 }
 
@@ -98,7 +100,7 @@ impl Engine {
         foreign::clear_way(dir)?;
         verify::manifests(dir)?;
         let Tail { last, cut, .. } = obsolete_journals::repair_or_remove(dir, options)?;
-        stored_options::update(dir)?;
+        let layout_since = stored_options::update(dir)?;
         // Read first, because fjall begins to flush as soon as it is open.
         let listed = verify::listed_tables(&dir.join(database::RECORDS)).unwrap_or_default();
         let database = Database::open(dir, options)?;
@@ -114,7 +116,7 @@ impl Engine {
         }
         let tables = database.space(Space::Records).path().join("tables");
         let writeback = Writeback::of(&[dir.to_path_buf(), tables]);
-        let engine = Self::around(database, dir, options, last_in_tables, writeback);
+        let engine = Self::around(database, dir, options, last_in_tables, layout_since, writeback);
         engine.verify_checksums(&*engine.database()?)?;
         engine.retry_while_full(reopen::flush_recovered)?;
         engine.undo_runs()?;
@@ -127,6 +129,7 @@ impl Engine {
         dir: &Path,
         options: &Options,
         last_in_tables: Option<Bytes>,
+        layout_since: u128,
         writeback: Option<Writeback>,
     ) -> Self {
         let inner = Inner {
@@ -142,6 +145,7 @@ impl Engine {
             expendable: AtomicBool::new(false),
             dir: dir.to_path_buf(),
             last_in_tables,
+            layout_since,
             _writeback: writeback,
         };
         Self { inner: Opaque::new(inner) }

@@ -51,7 +51,7 @@ fn is_whole(dir: &Path, options: &Options, last: Option<u64>) -> Result<bool, St
     // Without threads fjall flushes nothing, so the tables stay as they are.
     let database = Database::open_with_threads(dir, 0)?;
     let is_flushed = database.space(Space::Meta).tree.get_highest_persisted_seqno() >= last;
-    let engine = Engine::around(database, dir, options, None, None);
+    let engine = Engine::around(database, dir, options, None, 0, None);
     let database = engine.database()?;
     Ok(is_flushed && engine.verify_checksums(&database)?)
 }

@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use fjall::{AbstractTree, CompressionType};
+use fjall::AbstractTree;
 
-use super::{Database, EARLIER_RECORDS_BLOCK, Engine, Space};
+use super::{Database, Engine, Space};
 use crate::damage::{DamageRecord, is_unreadable};
 use crate::error::StorageError;
 use crate::fjall_workarounds::verify::{self, is_damage};
@@ -47,17 +47,12 @@ impl Engine {
         Ok(tables.map(|(path, checksum)| Table { path, checksum }).collect())
     }
 
-    /// Whether a [merge](Self::merge) would speed up reads, because a table of records is compressed
-    /// or has large blocks of several records. A mix of tiny and huge records also looks like that.
+    /// Whether a [merge](Self::merge) would speed up reads, because records are in the layout of an
+    /// earlier release.
     pub fn has_outdated_tables(&self) -> bool {
         let Ok(database) = self.database() else { return false };
         let version = database.space(Space::Records).tree.current_version();
-        version.iter_tables().map(|table| &table.metadata).any(|table| {
-            let blocks = table.data_block_count;
-            let has_large_blocks = table.file_size >= blocks * u64::from(EARLIER_RECORDS_BLOCK);
-            table.data_block_compression != CompressionType::None
-                || (has_large_blocks && table.item_count >= 2 * blocks + 2)
-        })
+        version.iter_tables().any(|table| *table.metadata.created_at < self.inner.layout_since)
     }
 
     /// May also fail because a manifest is replaced meanwhile, and then with another error next time.

@@ -9,6 +9,7 @@
 //! | `verify` | does not verify manifests, names no damaged file | `keyspaces/N/{current,vN,tables}`, error variants |
 //! | `foreign` | fails on unexpected names, or deletes the files | the names of its files, and which others it ignores |
 //! | `stored_options` | ignores new options for an existing keyspace | the keys and values of options in `keyspaces/0` |
+//! | `block_cache` | caches the blocks of all keyspaces or of none | the number of its cache's shards, and what a shard refuses |
 //! | `write_stall` | can stall a commit for ever | its limits of 4 sealed memtables and 30 runs |
 //! | `pending_writes` | syncs under the locks that commits need | the public API only |
 //! | `memtable_release` | frees memtables under those locks | `active_memtable` returns an `Arc` |
@@ -30,6 +31,7 @@
 //!    `format::VERSION`, and update `docs/internals/format.md`.
 //! 6. Remove each workaround that the new version makes unnecessary.
 
+pub(super) mod block_cache;
 pub(super) mod foreign;
 pub(super) mod journal;
 pub(super) mod journal_repair;

@@ -19,10 +19,12 @@ type Pair = (Vec<u8>, Vec<u8>);
 
 /// Stores the present layouts in the closed database in `dir`, if it has others. The change is
 /// atomic. On a full disk it is left for a later start.
-pub(crate) fn update(dir: &Path) -> Result<(), StorageError> {
+///
+/// Returns when the options were last stored, in the unit of a table's `created_at`.
+pub(crate) fn update(dir: &Path) -> Result<u128, StorageError> {
     let seqno = SequenceNumberCounter::default();
     // fjall opens the same tree next, and reports why it cannot be read.
-    let Some(catalog) = open(dir, &seqno) else { return Ok(()) };
+    let Some(catalog) = open(dir, &seqno) else { return Ok(0) };
     let stored = |key: &[u8]| catalog.get(key, SeqNo::MAX).ok().flatten();
     let is_named = |space: &Space| {
         let name = stored(&[b"n", &id(*space)[..]].concat());
@@ -30,15 +32,19 @@ pub(crate) fn update(dir: &Path) -> Result<(), StorageError> {
     };
     let mut changed: Vec<Pair> = Space::ALL.into_iter().filter(is_named).flat_map(layout).collect();
     changed.retain(|(key, value)| stored(key).is_some_and(|stored| *stored != **value));
-    if changed.is_empty() {
-        return Ok(());
+    if !changed.is_empty() {
+        seqno.set(catalog.get_highest_seqno().map_or(0, |highest| highest + 1));
+        let failed = |error: lsm_tree::Error| StorageError::engine("update", dir)(error.into());
+        match write(&catalog, changed).map_err(failed) {
+            Err(error) if error.is_no_space() => tracing::warn!(
+                %error,
+                "reads stay slow until etcd is restarted with more free disk space"
+            ),
+            result => result?,
+        }
     }
-    seqno.set(catalog.get_highest_seqno().map_or(0, |highest| highest + 1));
-    let failed = |error: lsm_tree::Error| StorageError::engine("update", dir)(error.into());
-    match write(&catalog, changed).map_err(failed) {
-        Err(error) if error.is_no_space() => Ok(()),
-        result => result,
-    }
+    let version = catalog.current_version();
+    Ok(version.iter_tables().map(|table| *table.metadata.created_at).max().unwrap_or(0))
 }
 
 fn open(dir: &Path, seqno: &SequenceNumberCounter) -> Option<AnyTree> {
@@ -120,6 +126,16 @@ mod tests {
         engine
     }
 
+    fn assert_merge_updates(engine: &Engine) {
+        assert!(engine.has_outdated_tables());
+        engine.merge(Space::Records).unwrap();
+        assert!(!engine.has_outdated_tables());
+        let version = engine.database().unwrap().space(Space::Records).tree.current_version();
+        let table = &version.iter_tables().next().unwrap().metadata;
+        assert_eq!(table.data_block_compression, CompressionType::None);
+        assert_eq!(table.data_block_count, u64::from(RECORDS / 5));
+    }
+
     fn catalog_files(dir: &Path) -> usize {
         fs::read_dir(dir.join(CATALOG).join("tables")).unwrap().count()
     }
@@ -142,9 +158,8 @@ mod tests {
             let dir = released(is_merged);
             let engine = open_whole(dir.path());
             assert!(engine.has_outdated_tables());
-            engine.merge(Space::Records).unwrap();
-            assert!(!engine.has_outdated_tables());
             drop(engine);
+            assert_merge_updates(&open_whole(dir.path()));
             assert!(!open_whole(dir.path()).has_outdated_tables());
             let files = catalog_files(dir.path());
             update(dir.path()).unwrap();
@@ -161,8 +176,6 @@ mod tests {
         assert_ne!(fs::read(&current).unwrap(), before);
         // The new table and the new manifest have reached the disk, but not the pointer to them.
         fs::write(&current, before).unwrap();
-        let engine = open_whole(dir.path());
-        engine.merge(Space::Records).unwrap();
-        assert!(!engine.has_outdated_tables());
+        assert_merge_updates(&open_whole(dir.path()));
     }
 }
