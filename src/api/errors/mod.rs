@@ -20,10 +20,11 @@ pub(crate) use auth::*;
 pub(crate) use consensus::*;
 pub use state::*;
 
+use etcd_base::memory::how_to_raise;
 use etcd_base::types::phrase::Phrase;
 use etcd_cluster::maintenance::DefragmentError;
 pub use etcd_net::client::go_status::{as_go_prints, code_label};
-use etcd_net::transport::{Full, Refusal};
+use etcd_net::transport::{Account, Full, Refusal};
 use etcd_snapshot::export::ExportError;
 
 const STOPPED: &str = "etcdserver: server stopped";
@@ -271,11 +272,13 @@ pub(crate) fn response_too_large(limit: usize) -> Status {
     refused(Refusal::ResponseSize, status)
 }
 
-pub(crate) fn response_exceeds_memory(limit: usize) -> Status {
+pub(crate) fn response_exceeds_memory(limit: usize, account: &Account) -> Status {
     let status = Status::resource_exhausted(format!(
         "etcdserver: the request needs more than the {limit} bytes that this member's memory \
-         allows beside its key index, watchers and connections; request fewer keys at a time, or \
-         give the member more memory (see --memory-limit)"
+         allows: {}; request fewer keys at a time (as `etcdctl get --stream` does), close watchers \
+         that are not needed, or {}",
+        account.holders(),
+        how_to_raise()
     ));
     refused(Refusal::ResponseSize, status)
 }

@@ -51,10 +51,10 @@ const STEP: usize = 4;
 pub(super) const MAX_RESPONSE_BYTES: usize = i32::MAX as usize;
 
 /// The error for a response above `limit` bytes.
-pub(super) fn too_large(limit: usize) -> Status {
+pub(super) fn too_large(limit: usize, account: &Account) -> Status {
     match limit {
         MAX_RESPONSE_BYTES => errors::response_too_large(limit),
-        _ => errors::response_exceeds_memory(limit),
+        _ => errors::response_exceeds_memory(limit, account),
     }
 }
 
@@ -216,7 +216,9 @@ async fn read_blocking<M: WithHeader>(
                 sleep(CROWDED_PAUSE).await;
             }
             None if reserved.bytes() < bytes || bytes == MAX_RESPONSE_BYTES => {
-                return Err(too_large(reserved.bytes()));
+                let limit = reserved.bytes();
+                drop(reserved);
+                return Err(too_large(limit, &caller.account));
             }
             None => wanted = wanted.saturating_mul(STEP).max(SMALL_BYTES),
         }

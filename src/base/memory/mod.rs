@@ -21,12 +21,34 @@ const LIMIT_AGE: Duration = Duration::from_secs(1);
 /// The most that clients can count on while other programs fill the machine.
 const MAX_SHARED_FLOOR: u64 = 256 << 20;
 
-static SIZING: OnceLock<(Limit, Shares)> = OnceLock::new();
+static SIZING: OnceLock<Sizing> = OnceLock::new();
+
+struct Sizing {
+    setting: Option<u64>,
+    first: Limit,
+    shares: Shares,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limit {
     pub bytes: u64,
     pub source: Source,
+}
+
+impl Limit {
+    /// The kernel enforces a cgroup's limit, so a setting can only lower it.
+    fn of(setting: Option<u64>, system: Self) -> Self {
+        match setting {
+            Some(bytes) if system.source != Source::Cgroup || bytes <= system.bytes => {
+                Self { bytes, source: Source::Setting }
+            }
+            _ => system,
+        }
+    }
+
+    fn read(setting: Option<u64>) -> Self {
+        Self::of(setting, system::limit(Path::new("/")))
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,25 +77,22 @@ pub fn parse_setting(text: &str) -> Result<Option<u64>, String> {
     }
 }
 
-fn sizing(setting: Option<u64>, role: Role) -> &'static (Limit, Shares) {
+fn sizing(setting: Option<u64>, role: Role) -> &'static Sizing {
     SIZING.get_or_init(|| {
-        let limit = match setting {
-            Some(bytes) => Limit { bytes, source: Source::Setting },
-            None => system::limit(Path::new("/")),
-        };
-        (limit, Shares::of_role(limit.bytes, role))
+        let first = Limit::read(setting);
+        Sizing { setting, first, shares: Shares::of_role(first.bytes, role) }
     })
 }
 
-/// The present limit. Unless it is a setting, it is read again once in a while.
+/// The present limit, which is read again once in a while.
 fn limit() -> Limit {
     static LATEST: Mutex<Option<(Instant, Limit)>> = Mutex::new(None);
-    let first = sizing(None, Role::Member).0;
+    let Sizing { setting, first, .. } = *sizing(None, Role::Member);
     let mut latest = LATEST.lock();
     let (read, limit) = latest.get_or_insert_with(|| (Instant::now(), first));
-    if first.source != Source::Setting && read.elapsed() >= LIMIT_AGE {
+    if read.elapsed() >= LIMIT_AGE {
         *read = Instant::now();
-        let before = std::mem::replace(limit, system::limit(Path::new("/")));
+        let before = std::mem::replace(limit, Limit::read(setting));
         if before != *limit {
             let source = limit.source.name();
             tracing::info!("memory-limit" = limit.bytes, source, "the memory limit has changed");
@@ -83,7 +102,21 @@ fn limit() -> Limit {
 }
 
 pub fn shares() -> &'static Shares {
-    &sizing(None, Role::Member).1
+    &sizing(None, Role::Member).shares
+}
+
+/// Says which limit is in the way, for an error that advises more memory.
+pub fn how_to_raise() -> String {
+    let Limit { bytes, source } = limit();
+    let size = exact_byte_size(bytes);
+    match source {
+        Source::Setting => format!("raise --memory-limit, which is {size}"),
+        Source::Cgroup => format!(
+            "raise the memory limit of the server's container or service, which is {size} (and \
+             --memory-limit, if that is set)"
+        ),
+        Source::Machine => "add memory to the server's machine (see --memory-limit)".to_owned(),
+    }
 }
 
 /// What the process leaves of its limit at one moment.
@@ -128,7 +161,7 @@ fn usable(limit: u64) -> u64 {
 /// is not what the limit is about.
 pub fn room() -> Option<Room> {
     let limit = limit();
-    if shares().role == Role::Embedded && limit.source == Source::Setting {
+    if shares().role == Role::Embedded && sizing(None, Role::Member).setting.is_some() {
         return None;
     }
     let available = system::available_bytes(Path::new("/"));
@@ -143,7 +176,7 @@ pub fn purge() {
 
 /// Fixes the limit and logs it. A server calls this before anything uses [`shares()`].
 pub fn configure(setting: Option<u64>, role: Role) {
-    let (limit, shares) = sizing(setting, role);
+    let Sizing { setting: first_setting, first: limit, shares } = sizing(setting, role);
     let mebibytes = |(name, bytes): (&str, u64)| format!("{name}={}MiB", bytes >> 20);
     let listed: Vec<String> = shares.list().into_iter().map(mebibytes).collect();
     tracing::info!(
@@ -152,38 +185,45 @@ pub fn configure(setting: Option<u64>, role: Role) {
         shares = listed.join(" "),
         "derived the cache and buffer sizes from the memory limit"
     );
-    if let Some(warning) = warning(setting, *limit, system::limit(Path::new("/"))) {
+    if setting.is_some() && setting != *first_setting {
+        tracing::warn!(
+            "--memory-limit changes nothing: all members in this process share one limit, which \
+             is already {}; set the limit on the first member that the process starts",
+            exact_byte_size(limit.bytes)
+        );
+    } else if let Some(warning) = warning(*first_setting, system::limit(Path::new("/"))) {
         tracing::warn!("{warning}");
     }
 }
 
 /// The warning that [`configure`] would log here for this value of `--memory-limit`.
 pub fn setting_warning(bytes: u64) -> Option<String> {
-    warning(Some(bytes), Limit { bytes, source: Source::Setting }, system::limit(Path::new("/")))
+    warning(Some(bytes), system::limit(Path::new("/")))
 }
 
-fn warning(setting: Option<u64>, used: Limit, available: Limit) -> Option<String> {
-    let size = exact_byte_size(used.bytes);
-    if setting.is_some_and(|bytes| bytes != used.bytes) {
-        Some(format!(
-            "--memory-limit changes nothing: all members in this process share one limit, which \
-             is already {size}; set the limit on the first member that the process starts"
-        ))
-    } else if used.bytes < MIN_LIMIT {
+fn warning(setting: Option<u64>, system: Limit) -> Option<String> {
+    let wanted = setting.unwrap_or(system.bytes);
+    let size = exact_byte_size(wanted);
+    let available = exact_byte_size(system.bytes);
+    if wanted < MIN_LIMIT {
+        let unit = if wanted < 1 << 20 { ", and write it with a unit, as in 2GiB" } else { "" };
         Some(format!(
             "the memory limit is {size}, but caches and buffers are sized for at least {}, so \
-             load can exceed the limit; raise the limit",
+             load can exceed the limit; raise the limit{unit}",
             exact_byte_size(MIN_LIMIT)
         ))
-    } else if used.source == Source::Setting && used.bytes > available.bytes {
+    } else if wanted <= system.bytes {
+        None
+    } else if system.source == Source::Cgroup {
         Some(format!(
-            "--memory-limit is {size}, but the {} has only {}, so the kernel may kill this process \
-             under load; lower or remove the setting",
-            available.source.name(),
-            exact_byte_size(available.bytes)
+            "--memory-limit is {size}, but the cgroup has only {available}, which applies instead; \
+             raise the cgroup's limit, or remove the setting"
         ))
     } else {
-        None
+        Some(format!(
+            "--memory-limit is {size}, but the machine has only {available}, so the kernel may \
+             kill this process under load; lower or remove the setting"
+        ))
     }
 }
 
@@ -239,10 +279,17 @@ mod tests {
     #[test]
     fn a_limit_that_cannot_hold_gets_a_warning() {
         let cgroup = Limit { bytes: 1 << 30, source: Source::Cgroup };
-        let given = |bytes| warning(Some(bytes), Limit { bytes, source: Source::Setting }, cgroup);
-        assert_eq!([warning(None, cgroup, cgroup), given(1 << 30)], [None, None]);
+        let given = |bytes| warning(Some(bytes), cgroup);
+        assert_eq!([warning(None, cgroup), given(1 << 30)], [None, None]);
         assert!(given(2 << 30).unwrap().contains("the cgroup has only 1 GiB"));
-        assert!(given(512).unwrap().contains("at least 128 MiB"));
-        assert!(warning(Some(512 << 20), cgroup, cgroup).unwrap().contains("changes nothing"));
+        assert!(given(64 << 20).unwrap().contains("at least 128 MiB"));
+        assert!(given(2048).unwrap().contains("with a unit"));
+    }
+
+    #[test]
+    fn a_setting_cannot_exceed_the_limit_of_a_cgroup() {
+        let cgroup = Limit { bytes: 1 << 30, source: Source::Cgroup };
+        let lower = Limit { bytes: 1 << 29, source: Source::Setting };
+        assert_eq!([1 << 29, 1 << 31].map(|it| Limit::of(Some(it), cgroup)), [lower, cgroup]);
     }
 }

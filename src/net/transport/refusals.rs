@@ -45,7 +45,7 @@ reasons! {
         PrefixQuota "prefix_quota" "delete keys, or raise the quota with etcdctl limit set",
         RateLimit "rate_limit" "slow the client down, or raise its limit with etcdctl limit set",
         RequestSize "request_size" "send smaller requests, or raise --max-request-bytes",
-        ResponseSize "response_size" "paginate reads, and enable fragmentation on watches",
+        ResponseSize "response_size" "read fewer keys at a time, and enable fragmentation on watches",
         SlowReader "slow_reader" "check the client and its network, or paginate reads",
         SlowRequest "slow_request" "check the client and its network",
         Space "space" "free disk space, compact, or raise --quota-backend-bytes; then disarm the alarm",

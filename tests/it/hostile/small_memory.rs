@@ -63,7 +63,11 @@ fn writing_txn(ranges: Vec<RangeRequest>) -> TxnRequest {
 async fn error<T>(call: impl Future<Output = Result<T, Status>>) -> String {
     let status = within("an error", call).await.map(drop).unwrap_err();
     assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
-    assert!(status.message().contains("request fewer keys at a time"), "{status}");
+    for text in
+        ["request fewer keys at a time", "open calls hold", "raise --memory-limit, which is"]
+    {
+        assert!(status.message().contains(text), "{status}");
+    }
     status.message().to_owned()
 }
 

@@ -102,7 +102,7 @@ impl<B> Frames<B> {
         let bytes = decoded_size(method, message, max_ops)?;
         let max = self.memory.account.max_reservation(Purpose::Decoded);
         if bytes > max {
-            return Err(errors::response_exceeds_memory(max));
+            return Err(errors::response_exceeds_memory(max, &self.memory.account));
         }
         if bytes > COVERED {
             self.decoded = Some(self.memory.account.reserve(Purpose::Decoded, bytes).await);

@@ -62,7 +62,7 @@ async fn check_size(caller: &WaitingCaller, op: &Op) -> Result<(), Status> {
     let max_bytes = max_response_bytes(&caller.account);
     if bytes > max_bytes {
         admitted.recheck(&shared.backend)?;
-        return Err(errors::not_applied(&too_large(max_bytes)));
+        return Err(errors::not_applied(&too_large(max_bytes, &caller.account)));
     }
     Ok(())
 }

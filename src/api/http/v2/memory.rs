@@ -16,6 +16,7 @@ use super::limits::exceeded;
 use super::path::Path;
 use super::refused;
 use super::store::Store;
+use etcd_base::memory::how_to_raise;
 use etcd_base::tasks::blocking::{in_place, run_blocking};
 use etcd_base::types::range::KeyRange;
 use etcd_net::transport::{Account, Purpose, Refusal, Reservation, charged};
@@ -86,11 +87,13 @@ async fn reserve(account: &Account, needed: impl Fn() -> usize) -> Result<Reserv
         let confirmed = run_blocking(move || reserved.confirm(bytes).then_some(reserved)).await;
         match confirmed.map_err(|error| V2Error::new(Code::RaftInternal, error))? {
             Some(reserved) if reserved.bytes() < bytes => {
+                let limit = reserved.bytes() / COPIES;
+                drop(reserved);
                 let cause = format!(
-                    "the directory needs more than the {} bytes that this member's memory allows; \
-                     read its keys and subdirectories separately, or give the member more memory \
-                     (see --memory-limit)",
-                    reserved.bytes()
+                    "the directory holds more than the {limit} bytes that this member's memory \
+                     allows for a listing: {}; read its keys and subdirectories separately, or {}",
+                    account.holders(),
+                    how_to_raise()
                 );
                 return Err(exceeded(Refusal::ResponseSize, cause));
             }

@@ -20,7 +20,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use etcd_base::memory::shares;
+use etcd_base::memory::{how_to_raise, shares};
 use etcd_base::types::byte_size::byte_size;
 use pool::Pool;
 use reservation::Allowance;
@@ -112,20 +112,29 @@ pub struct Full {
 
 impl std::error::Error for Full {}
 
-impl fmt::Display for Full {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl Full {
+    fn holders(&self) -> String {
         let size = |bytes: usize| byte_size(bytes as u64);
-        write!(
-            formatter,
-            "the server is short of memory: of the {} for clients, watchers and open calls hold \
-             {}, connections {}, requests {} and responses {}, and this connection holds {}; \
-             close what is not needed, or give the server more memory (see --memory-limit)",
+        format!(
+            "of the {} for clients, watchers and open calls hold {}, connections {}, requests {} \
+             and responses {}, and this connection holds {}",
             size(self.size),
             size(self.charged),
             size(self.connections),
             size(self.requests),
             size(self.responses),
             size(self.own),
+        )
+    }
+}
+
+impl fmt::Display for Full {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            formatter,
+            "the server is short of memory: {}; close what is not needed, or {}",
+            self.holders(),
+            how_to_raise()
         )
     }
 }
@@ -172,6 +181,12 @@ impl Account {
     pub fn charge_call(&self, bytes: usize) -> Result<Charge, Full> {
         self.inner.take(bytes, true)?;
         Ok(Charge { inner: Arc::clone(&self.inner), bytes })
+    }
+
+    /// Says what holds the memory of the pool.
+    pub fn holders(&self) -> String {
+        let own = self.held();
+        self.inner.pool.state.lock().full(own).holders()
     }
 
     pub fn held(&self) -> usize {

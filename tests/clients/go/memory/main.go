@@ -21,6 +21,7 @@ type trial struct {
 	// Whether the load relies on something that only ours does, or is far beyond the Go etcd.
 	isOursOnly bool
 	isSampled  bool
+	flags      []string
 }
 
 func trials(seed int64, mixes int, apiServer string) []trial {
@@ -38,6 +39,8 @@ func trials(seed int64, mixes int, apiServer string) []trial {
 		{name: "put-burst", mebibytes: 256, load: putBurst(1, 400)},
 		{name: "put-burst-of-many", mebibytes: 256, load: putBurst(300, 1)},
 		{name: "raised-limit", mebibytes: 160, load: raisedLimit, isOursOnly: true, isSampled: true},
+		{name: "raised-limit-below-the-setting", mebibytes: 160, load: raisedLimit, isOursOnly: true, isSampled: true,
+			flags: []string{"--memory-limit=2GiB"}},
 		{name: "flood", mebibytes: 256, load: flood, isOursOnly: true, isSampled: true},
 		{name: "flood-of-connections", mebibytes: 256, load: floodOfConnections, isOursOnly: true},
 	}
@@ -72,7 +75,7 @@ func (o outcome) String() string {
 }
 
 func (t trial) run(programs string, isOurs bool) (outcome, error) {
-	m, err := start(programs, t.mebibytes, isOurs)
+	m, err := start(programs, t.mebibytes, isOurs, t.flags)
 	if err != nil {
 		return outcome{}, err
 	}

@@ -73,13 +73,13 @@ func (m *member) setLimit(mebibytes int) error {
 	return os.WriteFile(filepath.Join(m.group, m.limitFile), []byte(strconv.Itoa(mebibytes<<20)), 0o644)
 }
 
-func start(programs string, mebibytes int, isOurs bool) (*member, error) {
+func start(programs string, mebibytes int, isOurs bool, flags []string) (*member, error) {
 	m := &member{address: freeAddress(), mebibytes: mebibytes, isOurs: isOurs, ended: make(chan struct{})}
 	if err := m.createGroup(); err != nil {
 		os.Remove(m.group)
 		return nil, fmt.Errorf("%w: %v", errNoCgroup, err)
 	}
-	if err := m.launch(filepath.Join(programs, "etcd")); err != nil {
+	if err := m.launch(filepath.Join(programs, "etcd"), flags); err != nil {
 		m.close()
 		return nil, err
 	}
@@ -92,7 +92,7 @@ func start(programs string, mebibytes int, isOurs bool) (*member, error) {
 	return m, nil
 }
 
-func (m *member) launch(program string) (err error) {
+func (m *member) launch(program string, flags []string) (err error) {
 	// The files of a tmpfs would count against the limit.
 	if m.home, err = os.MkdirTemp("/var/tmp", "etcd-memory-"); err != nil {
 		return err
@@ -106,6 +106,7 @@ func (m *member) launch(program string) (err error) {
 	process := exec.Command("/bin/sh", "-c", `echo $$ >"$0" && exec "$@"`, filepath.Join(m.group, "cgroup.procs"), program,
 		"--data-dir="+filepath.Join(m.home, "data"), "--listen-client-urls="+url, "--advertise-client-urls="+url,
 		"--listen-peer-urls=http://127.0.0.1:0", "--heartbeat-interval=20", "--election-timeout=1000")
+	process.Args = append(process.Args, flags...)
 	process.Env = []string{}
 	process.Stderr = log
 	process.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
