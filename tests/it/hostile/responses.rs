@@ -127,7 +127,7 @@ async fn a_client_that_reads_nothing_gives_way_only_to_calls_that_wait() {
     // A proxy's connection loses only the stream of its stalled client.
     let mut shared = Connection::open(&server, 64 << 10).await;
     let stalled = shared.call(RANGE, whole(all.clone())).await.unwrap();
-    assert_eq!(shared.call_to_end(RANGE, all).await.0, 0);
+    assert_eq!(shared.call_to_end(RANGE, all.clone()).await.0, 0);
     assert!(stalled.collect().await.is_err());
     assert_reported(&mut server, REFUSED, "slow_reader");
     assert_eq!(outcome(harmless).await.0, 0);
@@ -137,6 +137,10 @@ async fn a_client_that_reads_nothing_gives_way_only_to_calls_that_wait() {
     let get = framed(&RangeRequest { key: "s".into(), ..Default::default() });
     let mut frozen = Raw::open(&server);
     (0..4_000).for_each(|number| frozen.call(2 * number + 1, RANGE, &get, true).unwrap());
+    // The server may stop reading these calls before one of them has to wait, so another one does.
+    let held = || server.metric("etcd_rs_client_memory_used_bytes{holder=\"responses\"}");
+    eventually("the frozen client to hold half of the pool", || (held() > 85e6).then_some(()));
+    assert_eq!(shared.call_to_end(RANGE, all).await.0, 0);
     let closed = || server.metric(&format!("{CLOSED}{{reason=\"slow_reader\"}}"));
     eventually("the frozen client's connection to be closed", || (closed() == 1.0).then_some(()));
 }
