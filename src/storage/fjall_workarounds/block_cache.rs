@@ -1,13 +1,14 @@
 //! Sizes fjall's block cache so that it takes small blocks, and no blocks of records.
 //!
 //! A list reads each block of records once, and to cache those blocks makes it a sixth slower. But
-//! without any cache, fjall's replay of a journal reads the same block of its catalog for every
-//! change. fjall cannot cache by keyspace, but each shard of its cache refuses what would fill it.
+//! a batch of leases reads the same block many times, and so does a list of the tombstones that lie
+//! above its records. fjall cannot cache by keyspace, but each shard of its cache refuses what would
+//! fill it.
 
 use std::num::NonZero;
 use std::thread::available_parallelism;
 
-/// Above the blocks of the catalog and of the small keyspaces, and below those of the records.
+/// Above the blocks of the small keyspaces, and below those of the records.
 const MAX_CACHED_BLOCK: u64 = 3 << 10;
 const SHARDS_PER_CORE: usize = 4;
 const MAX_SHARDS: usize = 256;
