@@ -185,15 +185,21 @@ pub fn configure(setting: Option<u64>, role: Role) {
         shares = listed.join(" "),
         "derived the cache and buffer sizes from the memory limit"
     );
-    if setting.is_some() && setting != *first_setting {
-        tracing::warn!(
-            "--memory-limit changes nothing: all members in this process share one limit, which \
-             is already {}; set the limit on the first member that the process starts",
-            exact_byte_size(limit.bytes)
-        );
-    } else if let Some(warning) = warning(*first_setting, system::limit(Path::new("/"))) {
+    let of_limit = || warning(*first_setting, system::limit(Path::new("/")));
+    if let Some(warning) = ignored_warning(setting, *first_setting, *limit).or_else(of_limit) {
         tracing::warn!("{warning}");
     }
+}
+
+/// The warning for a `setting` that comes after the `first` one of the process.
+fn ignored_warning(setting: Option<u64>, first: Option<u64>, used: Limit) -> Option<String> {
+    (setting.is_some() && setting != first).then(|| {
+        format!(
+            "--memory-limit changes nothing: all members in this process share one limit, which \
+             is already {}; set the limit on the first member that the process starts",
+            exact_byte_size(used.bytes)
+        )
+    })
 }
 
 /// The warning that [`configure`] would log here for this value of `--memory-limit`.
@@ -283,7 +289,11 @@ mod tests {
         assert_eq!([warning(None, cgroup), given(1 << 30)], [None, None]);
         assert!(given(2 << 30).unwrap().contains("the cgroup has only 1 GiB"));
         assert!(given(64 << 20).unwrap().contains("at least 128 MiB"));
+        assert!(given(512).unwrap().contains("at least 128 MiB"));
         assert!(given(2048).unwrap().contains("with a unit"));
+        let later = |first| ignored_warning(Some(512 << 20), first, cgroup);
+        assert!(later(None).unwrap().contains("changes nothing"));
+        assert_eq!(later(Some(512 << 20)), None);
     }
 
     #[test]
