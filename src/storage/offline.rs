@@ -1,19 +1,20 @@
 //! Copies and defragments the data directory of a stopped member.
 
 use std::fs::{self, File};
-use std::io::{self, Read};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use crate::StorageError;
 use crate::datadir::{DataDir, StoreFiles, as_owner, pinned, pinned_target, segments};
 use crate::encryption::MasterKeys;
 use crate::engine::{self, Engine, Space};
+use crate::fjall_workarounds::journal_repair::copy_with_holes;
 use crate::new_data_dir::NewDataDir;
 use etcd_base::files::{self, Reading};
 
 /// The unit in which the zeros of a journal become a hole.
-const HOLE_BYTES: u64 = 64 << 10;
+const HOLE_BYTES: usize = 64 << 10;
 
 /// Where a member keeps its files.
 #[derive(Clone, Copy, Debug)]
@@ -96,7 +97,8 @@ fn copy_into(sources: &[PathBuf], to: &Path) -> Result<(), StorageError> {
                 File::options().write(true).create(true).truncate(true).mode(0o600).open(&copy);
             let mut file = file.map_err(StorageError::io("copy to", &copy))?;
             let copied = if is_journal {
-                copy_with_holes(&source, &file)
+                // A journal is 64 MiB long however little it holds.
+                copy_with_holes(&source, &file, HOLE_BYTES).and_then(|length| file.set_len(length))
             } else {
                 io::copy(&mut source, &mut file).map(drop)
             };
@@ -105,20 +107,6 @@ fn copy_into(sources: &[PathBuf], to: &Path) -> Result<(), StorageError> {
         }
     }
     files::sync_dir(to).map_err(StorageError::io("fsync", to))
-}
-
-/// A journal is 64 MiB long however little it holds, and takes no space for the rest.
-fn copy_with_holes(source: &File, copy: &File) -> io::Result<()> {
-    let mut chunk = Vec::new();
-    let mut offset = 0;
-    while source.take(HOLE_BYTES).read_to_end(&mut chunk)? > 0 {
-        if chunk.iter().any(|byte| *byte != 0) {
-            copy.write_all_at(&chunk, offset)?;
-        }
-        offset += chunk.len() as u64;
-        chunk.clear();
-    }
-    copy.set_len(offset)
 }
 
 #[cfg(test)]

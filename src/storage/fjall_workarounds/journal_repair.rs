@@ -74,19 +74,26 @@ fn read_cut(dir: &Path) -> Result<Option<Cut>, StorageError> {
 /// stay unallocated.
 fn write_again(path: &Path) -> io::Result<()> {
     let file = File::options().read(true).write(true).open(path)?;
-    let mut chunk = vec![0; STEP];
+    copy_with_holes(&file, &file, STEP)?;
+    file.sync_all()
+}
+
+/// Gives `copy` the contents of `source` in chunks of `step` bytes, and skips those that are all
+/// zeros. Returns the length of `source`.
+pub(crate) fn copy_with_holes(source: &File, copy: &File, step: usize) -> io::Result<u64> {
+    let mut chunk = vec![0; step];
     let mut offset = 0;
     loop {
-        let read = match file.read_at(&mut chunk, offset) {
+        let read = match source.read_at(&mut chunk, offset) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             read => read?,
         };
         let bytes = chunk.get(..read).unwrap_or_default();
         if bytes.is_empty() {
-            return file.sync_all();
+            return Ok(offset);
         }
         if bytes.iter().any(|byte| *byte != 0) {
-            file.write_all_at(bytes, offset)?;
+            copy.write_all_at(bytes, offset)?;
         }
         offset += read as u64;
     }
