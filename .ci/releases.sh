@@ -22,6 +22,7 @@ declare -A commit_of=(
   [0.20.1]=e08ad43d86f5ebc9ca792709d4a3a57667f89646
   [0.21.0]=bf8773abb38536d0b39377be42cb69aee27af01b
   [0.22.0]=ad07e1ddb25cdb28a3b9f57adc57c8a92d5a0f81
+  [0.23.0]=877d6c0c21834a6219c46ccb61eb06baaac274f0
 )
 # shellcheck disable=SC2034 # for the scripts that source this one
 oldest_commit=e857114f54211aee5601ad715657d53d7ab86663

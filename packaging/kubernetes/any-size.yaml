@@ -157,7 +157,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: etcd, etcd-rs/cluster: etcd}
       containers:
         - name: etcd
-          image: etcd:3.7.5_0.23.0
+          image: etcd:3.7.5_0.24.0
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
@@ -268,7 +268,7 @@ subjects:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: etcd-label-fe7249e9
+  name: etcd-label-2f500d8a
   labels:
     app.kubernetes.io/instance: etcd
     app.kubernetes.io/name: etcd-label
@@ -302,7 +302,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: label
-          image: etcd:3.7.5_0.23.0
+          image: etcd:3.7.5_0.24.0
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
