@@ -218,8 +218,9 @@ fn warn_of_missing(missing: &Missing, reporter: &StatusReporter) {
          here again to cancel the migration"
     );
     let go = if go.is_empty() { go } else { format!("; the Go etcd runs on {go}") };
-    reporter
-        .set_phase(Phase::AmongGo(format!("{count} more of the voters must run etcd in Rust{go}")));
+    let text = format!("{count} more of the voters must run etcd in Rust{go}");
+    let phase = if missing.go.len() >= count { Phase::ReadyToConvert } else { Phase::AmongGo };
+    reporter.set_phase(phase(text));
 }
 
 fn log_result(kept: &Kept, is_frozen: bool) {

@@ -1,5 +1,8 @@
 //! Keeps the line in `systemctl status` up to date, and extends systemd's start timeout while the
 //! start makes progress.
+//!
+//! A member reports readiness once it serves, or once it only waits for the Go etcd to be replaced
+//! on other machines. A rollout that restarts one member after the other would never get to those.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -36,6 +39,8 @@ pub(super) enum Phase {
     Converting(String),
     /// The start is waiting for members to exchange the Go etcd; the text says which.
     AmongGo(String),
+    /// Like `AmongGo`, if the store is built, and exchanging those members is all that it takes.
+    ReadyToConvert(String),
     WaitingForSpace(Space),
     /// The start is waiting for other members.
     Waiting(&'static str),
@@ -122,16 +127,28 @@ async fn report_changes(
     let mut reported_at = Instant::now();
     let mut applied = 0;
     let may_wait_for_ever = !is_restarted_after_timeout();
+    let pause =
+        notifier.watchdog_interval().map_or(REPORT_INTERVAL, |due| REPORT_INTERVAL.min(due / 2));
+    let mut is_ready_early = false;
     loop {
         let phase = changes.borrow_and_update().clone();
         let text = status_line(&phase, problems.borrow().as_deref());
+        if matches!(phase, Phase::ReadyToConvert(_)) && !is_ready_early {
+            notifier.ready(&text);
+            is_ready_early = true;
+        }
         if !matches!(phase, Phase::Serving(_)) {
             let now = process_cpu_time();
             let is_working = makes_progress(&phase, now.saturating_sub(cpu_time), &mut applied);
             if is_working {
                 worked += reported_at.elapsed();
             }
-            if is_working || (may_wait_for_ever && waits(&phase)) {
+            if is_ready_early {
+                // The watchdog has taken the place of the start timeout.
+                if is_working || waits(&phase) {
+                    notifier.ping();
+                }
+            } else if is_working || (may_wait_for_ever && waits(&phase)) {
                 // Members that wait for longer than they work are sure to meet, however they restart.
                 notifier.extend_timeout(EXTENSION.max(2 * worked));
             }
@@ -144,7 +161,7 @@ async fn report_changes(
         drop(phase);
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(until_tick(REPORT_INTERVAL)) => {}
+            () = tokio::time::sleep(until_tick(pause)) => {}
         }
     }
 }
@@ -162,7 +179,10 @@ fn makes_progress(phase: &Phase, cpu_time: Duration, applied: &mut u64) -> bool 
 /// waits for it. systemd then starts the member again.
 fn waits(phase: &Phase) -> bool {
     match phase {
-        Phase::AmongGo(_) | Phase::WaitingForSpace(_) | Phase::Waiting(_) => true,
+        Phase::AmongGo(_)
+        | Phase::ReadyToConvert(_)
+        | Phase::WaitingForSpace(_)
+        | Phase::Waiting(_) => true,
         Phase::Joining { node, logged } => {
             let status = node.status();
             status.leader.is_none() || status.applied >= status.committed.max(*logged)
@@ -198,6 +218,9 @@ fn describe(phase: &Phase) -> String {
         Phase::Working(what) => format!("starting: {what}"),
         Phase::Converting(what) => format!("starting: {what}"),
         Phase::AmongGo(what) => format!("waiting: {what}"),
+        Phase::ReadyToConvert(what) => {
+            format!("{}, but not serving clients yet: {what}", Phrase::ReadyToConvert)
+        }
         Phase::WaitingForSpace(space) => {
             format!("waiting for space on the disk: {} MiB are free", space.free() >> 20)
         }

@@ -338,7 +338,7 @@ first_member_waits_and_goes_back() {
   goes_back_to_debian
   systemctl disable --quiet etcd
   play /guest/blocks/apt-replace
-  eventually tells etcd '*Active: activating (start)*Status: *second*'
+  eventually tells etcd '*Active: active (running)*Status: "ready to convert*second*'
   refused test -e /var/lib/etcd/ignored
   refused systemctl is-enabled etcd
   ok "the commands return while the first member waits, on the data that its file names, and it is not enabled"
@@ -352,7 +352,7 @@ first_member_waits_and_goes_back() {
 
 cluster_is_exchanged() {
   play /guest/blocks/apt-replace
-  is ActiveState activating
+  eventually tells etcd '*Status: "ready to convert*'
   systemctl stop second
   second_member /usr/bin/etcd
   serves_the_same

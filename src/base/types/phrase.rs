@@ -20,6 +20,8 @@ pub enum Phrase {
     // `etcd join` and `etcd rejoin` look for these in the status line of the service.
     Serving,
     ServingAsLearner,
+    /// Doctor looks for this there. The service is active, although the member does not serve.
+    ReadyToConvert,
 
     // The packages' scripts look for these in the output of `config show` and `preflight`.
     AnotherProgram,
@@ -39,6 +41,7 @@ impl Phrase {
             Self::UnknownService => "unknown service",
             Self::Serving => "serving",
             Self::ServingAsLearner => "serving as learner",
+            Self::ReadyToConvert => "ready to convert",
             Self::AnotherProgram => "ExecStart runs another program",
             Self::RelativePaths => "relative paths begin at",
             Self::LoadedFile => "loaded server configuration from",
@@ -55,9 +58,11 @@ impl Phrase {
                 message.split_once(": ").is_some_and(|(_, reason)| reason.starts_with(words))
             }
             Self::TryAgain => message.ends_with(words),
-            Self::UnknownService | Self::Serving | Self::ServingAsLearner | Self::LoadedFile => {
-                message.starts_with(words)
-            }
+            Self::UnknownService
+            | Self::Serving
+            | Self::ServingAsLearner
+            | Self::ReadyToConvert
+            | Self::LoadedFile => message.starts_with(words),
             Self::AnotherProgram | Self::RelativePaths | Self::NoGoData | Self::OwnStore => {
                 message.contains(words)
             }

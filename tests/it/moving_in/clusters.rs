@@ -11,6 +11,7 @@ use super::{assert_says, etcdutl};
 use crate::support::cluster::requests::{self, get, rpc_briefly};
 use crate::support::cluster::{Added, Cluster, Plan};
 use crate::support::http::{request, send_form};
+use crate::support::manager::Manager;
 use crate::support::wait::{comes_true, eventually};
 use crate::support::{reference, session};
 
@@ -158,6 +159,53 @@ async fn a_member_among_go_peers_names_them_and_goes_back_until_there_is_a_major
     cluster.same_everywhere().await;
     assert!(cluster.status(learner).await.is_learner);
     assert!(get(&cluster.client(0), "meanwhile").await.is_some());
+}
+
+/// Like a blocking `systemctl restart`, each start here must report readiness before the next.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs real etcd"]
+async fn a_rollout_that_waits_for_readiness_ends_by_itself() {
+    let plan = plan().members(5).variable("NOTIFY_SOCKET", "{home}/notify");
+    let mut cluster =
+        go_cluster(&reference::newest(), plan.variable("WATCHDOG_USEC", "400000")).await;
+    let metrics = crate::support::cluster::address::reserve().to_string();
+    for member in 0..5 {
+        cluster.kill(member);
+        let manager = Manager::at(cluster.members[member].home().join("notify"));
+        let listen = format!("--listen-metrics-urls=http://{metrics}");
+        cluster.launch_with(member, &[&*listen][..usize::from(member == 0)]);
+        let ready = manager.wait_for("READY=1").join(" ");
+        let waits =
+            format!("ready to convert, but not serving clients yet: {} more", 2 - member.min(2));
+        assert_says(&ready, if member < 2 { &waits } else { "STATUS=serving" });
+        manager.wait_for("WATCHDOG=1");
+        manager.wait_for("WATCHDOG=1");
+        if member < 2 {
+            let statuses =
+                ["/livez", "/readyz", "/health"].map(|it| request(&metrics, "GET", it).status);
+            assert_eq!(statuses, [200, 503, 503]);
+        }
+        let serving = if member < 2 { 4 } else { member };
+        write(&mut cluster.retrying_client(serving), &format!("after-{member}")).await;
+    }
+    cluster.same_everywhere().await;
+    for member in 0..5 {
+        assert!(cluster.has_key(0, &format!("after-{member}")).await);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs real etcd"]
+async fn a_member_whose_peers_are_down_reports_no_readiness() {
+    let release = reference::patched();
+    let mut cluster = go_cluster(&release, plan().variable("NOTIFY_SOCKET", "{home}/notify")).await;
+    (0..3).for_each(|member| cluster.kill(member));
+    let manager = Manager::at(cluster.members[0].home().join("notify"));
+    cluster.launch(0);
+    let (status, earlier) = manager.wait_for_with_earlier("STATUS=waiting: 1 more of the voters");
+    assert!(!earlier.iter().chain(&status).any(|line| line == "READY=1"), "{earlier:?}");
+    launch_go(&mut cluster, 1, &release);
+    assert_says(&manager.wait_for("READY=1").join(" "), "the Go etcd runs on");
 }
 
 /// kubeadm adds each member as a learner, and promotes it. No Raft snapshot covers these changes.

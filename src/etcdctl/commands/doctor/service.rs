@@ -18,6 +18,7 @@ use super::units::Units;
 use crate::session::Environment;
 use etcd_admin::key_advice;
 use etcd_admin::preflight::start_refusals;
+use etcd_base::types::phrase::Phrase;
 use etcd_base::types::url::Url;
 use etcd_cluster::startup::{self, Inquiry, RejoinError, peer_credentials};
 use etcd_config::{Config, Loaded};
@@ -91,6 +92,16 @@ impl Unit {
 
     pub(super) fn is_active(&self) -> bool {
         matches!(self.state(), Some("active" | "reloading"))
+    }
+
+    pub(super) fn is_starting(&self) -> bool {
+        match self.state() {
+            Some("activating") => self.property("SubState") != Some("auto-restart"),
+            Some("active") => {
+                self.property("StatusText").is_some_and(|it| Phrase::ReadyToConvert.is_in(it))
+            }
+            _ => false,
+        }
     }
 }
 
@@ -247,7 +258,8 @@ impl LocalService {
         // A server may have been started by hand on this machine, in place of the service.
         let is_by_hand =
             unit.state() == Some("inactive") && responder.as_ref().is_some_and(Url::is_local);
-        if start.is_none() && unit.state().is_some() && !unit.is_active() && !is_by_hand {
+        let has_started = unit.is_active() && !unit.is_starting();
+        if start.is_none() && unit.state().is_some() && !has_started && !is_by_hand {
             start = Some(self.examine_start(deadline).await);
         }
         Examination {

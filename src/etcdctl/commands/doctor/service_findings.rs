@@ -264,8 +264,6 @@ fn advise(
             );
         return Some(finding.advise("Otherwise, read the service's log:", &Advice::ReadLog, on));
     }
-    let is_starting = found.unit.state() == Some("activating")
-        && found.unit.property("SubState") != Some("auto-restart");
     Some(match (&start.membership, awaited) {
         (Membership::New, _) => finding
             .evidence(["the service has never been started".to_owned()])
@@ -316,7 +314,7 @@ fn advise(
         _ if !causes(start).is_empty() => {
             finding.advise("After you have fixed the cause:", &Advice::Restart, on)
         }
-        _ if is_starting => {
+        _ if found.unit.is_starting() => {
             finding.severity = Severity::Warning;
             finding.advise("The member is starting. To see its progress:", &Advice::ReadLog, on)
         }
