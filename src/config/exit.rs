@@ -115,17 +115,20 @@ fn line(message: &str, error: &str) -> String {
     )
 }
 
-/// The output of `etcd --version`: etcd's four lines, and one that names this implementation.
+/// The output of `etcd --version`: etcd's four lines, one that names this implementation, and the
+/// version in the names of its packages, by which automation recognises what it has installed.
 pub(super) fn version(level: Level) -> String {
     format!(
         "etcd Version: {}\nGit SHA: {}\nGo Version: none (Rust {} or later)\nGo OS/Arch: {}/{}\n\
-         Implementation: {} {}\n",
+         Implementation: {} {}\nRelease: {}+{}\n",
         level.release(),
         version::commit(),
         env!("CARGO_PKG_RUST_VERSION"),
         std::env::consts::OS,
         architecture(),
         version::IMPLEMENTATION,
+        version::OURS,
+        version::DEFAULT_RELEASE,
         version::OURS,
     )
 }
@@ -145,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_version_has_the_four_lines_of_etcd_and_one_of_ours() {
+    fn the_version_has_the_four_lines_of_etcd_and_two_of_ours() {
         let text = version(Level::V3_5);
         let lines: Vec<&str> = text.lines().collect();
         let starts = [
@@ -154,11 +157,12 @@ mod tests {
             "Go Version: none (Rust 1.",
             "Go OS/Arch: linux/",
         ];
-        assert_eq!(lines.len(), 5);
+        assert_eq!(lines.len(), 6);
         for (line, start) in lines.iter().zip(starts) {
             assert!(line.starts_with(start), "{line}");
         }
         assert!(lines[4].contains(version::OURS));
+        assert_eq!(lines[5], format!("Release: 3.7.5+{}", version::OURS));
     }
 
     #[test]

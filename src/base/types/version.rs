@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 
 /// The etcd release that the server reports by default. The packages take their version from this
 /// line.
-pub(crate) const DEFAULT_RELEASE: &str = "3.7.5";
+pub const DEFAULT_RELEASE: &str = "3.7.5";
 /// The cluster version that is stored, sent on the peer port and written into snapshots, at every
 /// [`Level`]. Raising it would make existing clusters appear to be downgrading, keep released
 /// members from joining, and keep etcd 3.5 from restoring snapshots.

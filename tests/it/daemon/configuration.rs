@@ -90,7 +90,7 @@ fn the_version_has_etcds_four_lines_and_ours() {
     let output = text(&etcd(dir.path(), &["--version"], &[]).stdout);
     let starts: Vec<&str> = output.lines().filter_map(|line| line.split(':').next()).collect();
     assert_eq!(starts[..4], ["etcd Version", "Git SHA", "Go Version", "Go OS/Arch"]);
-    assert_eq!(starts.len(), 5, "{output}");
+    assert_eq!(starts[4..], ["Implementation", "Release"], "{output}");
     assert!(output.starts_with("etcd Version: 3.7.5\n"), "{output}");
     let older = etcd(dir.path(), &["--version"], &[("ETCD_EMULATED_VERSION", "3.5")]);
     assert!(text(&older.stdout).starts_with("etcd Version: 3.5.33\n"), "{older:?}");
