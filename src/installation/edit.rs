@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use crate::{Installation, YamlLines, YamlValue};
-use etcd_config::UnitSettings;
+use etcd_config::{UnitSettings, yaml_value};
 
 /// The flag name of a setting, and its new value. `None` restores the default.
 pub type Change<'a> = (&'a str, Option<&'a str>);
@@ -184,13 +184,8 @@ fn is_flag(word: &str, name: &str) -> bool {
 
 fn with_key(text: &str, (name, value): Change<'_>) -> Option<String> {
     let mut file = YamlLines::of(text);
-    let is_bare = |value: &str| {
-        value.parse::<bool>().is_ok()
-            || value.parse::<i64>().is_ok_and(|it| it.to_string() == value)
-    };
     match value {
-        Some(value) if is_bare(value) => file.set(name, YamlValue::Bare(value)),
-        Some(value) => file.set(name, YamlValue::Quoted(value)),
+        Some(value) => file.set(name, YamlValue::Bare(&yaml_value(name, value))),
         None => file.remove(name),
     }
     file.text().ok()

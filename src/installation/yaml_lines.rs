@@ -5,7 +5,7 @@ use etcd_config::yaml::{self, YamlError};
 /// The value of a key, and how it is written.
 #[derive(Clone, Copy)]
 pub enum YamlValue<'a> {
-    /// The Go etcd, to which the operator may return, takes no quotes around a boolean or a number.
+    /// YAML that is written as it is.
     Bare(&'a str),
     Quoted(&'a str),
     Section(&'a [(&'a str, YamlValue<'a>)]),

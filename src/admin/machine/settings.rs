@@ -202,8 +202,7 @@ impl Settings {
         }
         for (key, value) in &self.0 {
             if changed.contains(key) || !file.has(key) {
-                let is_bare = [NEAR_QUOTA, STANDBY, Item::Quota.name()].contains(key);
-                file.set(key, if is_bare { Bare(value) } else { Quoted(value) });
+                file.set(key, Bare(&etcd_config::yaml_value(key, value)));
             }
         }
         if !file.has("member-file") {

@@ -2,6 +2,7 @@
 
 mod ignored;
 pub(super) mod protections;
+pub(super) mod written;
 
 use std::io::ErrorKind;
 use std::path::Path;

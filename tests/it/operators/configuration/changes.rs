@@ -1,8 +1,11 @@
 //! How commands find and change the settings of a service.
 
 use std::fs;
+use std::process::Command;
 
 use super::Host;
+use crate::support::command::printed;
+use crate::support::reference;
 use crate::support::server::{Kind, Server};
 
 const YAML: &str = "# mine\nname: db1\nelection-timeout: 5000\nheartbeat-interval: 900\n";
@@ -26,6 +29,37 @@ fn a_setting_is_written_in_the_syntax_of_the_members_file() {
     assert_eq!(fs::read_to_string(&file).unwrap(), wanted);
     host.etcd(&["config", "unset", "auto-compaction-retention"], &[]).assert(0, &[]);
     assert_eq!(fs::read_to_string(&file).unwrap(), YAML);
+}
+
+/// The Go etcd reads the types of all keys before it looks at any value, such as the URL here.
+#[test]
+#[ignore = "needs real etcd"]
+fn the_go_etcd_can_read_every_setting_that_was_written() {
+    let (host, file) = host();
+    let mut written = String::new();
+    for flag in etcd::config::server_flags() {
+        let is_written = ["1", "1s", "stderr", "TLS_AES_128_GCM_SHA256"].iter().any(|value| {
+            let setting = format!("{}={value}", flag.name);
+            host.etcd(&["config", "set", &setting], &[]).code == Some(0)
+        });
+        if is_written {
+            let text = fs::read_to_string(&file).unwrap();
+            let key = format!("{}:", flag.name);
+            written.extend(text.split_inclusive('\n').filter(|line| line.starts_with(&key)));
+            fs::write(&file, YAML).unwrap();
+        }
+    }
+    for key in
+        ["auto-compaction-retention", "log-outputs", "grpc-keepalive-timeout", "enable-pprof"]
+    {
+        assert!(written.contains(key), "{key} is not in {written}");
+    }
+    fs::write(&file, written + "listen-peer-urls: invalid\n").unwrap();
+    for release in [reference::patched(), reference::newest()] {
+        let output = Command::new(release.join("etcd")).args(["--config-file", &file]).output();
+        let said = printed(&output.unwrap());
+        assert!(said.contains("setting up listen-peer-urls"), "{said}");
+    }
 }
 
 #[test]
