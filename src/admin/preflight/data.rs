@@ -38,39 +38,23 @@ pub(super) struct Findings {
     pub(super) free_bytes: u64,
 }
 
+/// Returns whether a copy of the data was converted.
 pub(super) fn check(
     loaded: &Loaded,
     access: &Access,
     temporary: &Path,
     runtime: &Runtime,
     report: &mut Report,
-) {
+) -> bool {
     let config = &loaded.config;
     let member = &config.member;
     let directory =
         std::path::absolute(&member.data_dir).unwrap_or_else(|_| member.data_dir.clone());
-    // A Go etcd that fails on our store leaves an empty database in it.
-    if let Ok(Contents::Member(_)) = inspect(&directory, member.wal_dir.as_deref()) {
-        return report.refused(format!(
-            "{} {}: start this binary on the directory, or convert the directory back for the Go \
-             etcd with `etcdutl revert`",
-            directory.display(),
-            Phrase::OwnStore
-        ));
-    }
-    let file_bytes = match fs::metadata(database(&directory)) {
-        Ok(file) => file.len(),
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            return report.refused(format!(
-                "{} {}, so etcd would convert nothing at startup: pass the flags of the Go etcd, \
-                 or --pid",
-                directory.display(),
-                Phrase::NoGoData
-            ));
-        }
-        Err(error) => {
-            let directory = directory.display();
-            return report.refused(format!("cannot read {directory}: {error}; run this as root"));
+    let file_bytes = match database_bytes(&directory, member.wal_dir.as_deref()) {
+        Ok(bytes) => bytes,
+        Err(reason) => {
+            report.refused(reason);
+            return false;
         }
     };
     report.fact("Data", directory.display());
@@ -109,10 +93,14 @@ pub(super) fn check(
         }
         stopped => stopped.inspect(|inspection| note_stopped(inspection, report)).map(Some),
     };
+    let is_rehearsed = matches!(&inspected, Ok(Some(inspection)) if inspection.is_rehearsed);
     match inspected {
-        _ if stop.load(Ordering::Relaxed) => return report.refused("the check was interrupted"),
+        _ if stop.load(Ordering::Relaxed) => {
+            report.refused("the check was interrupted");
+            return false;
+        }
         Ok(Some(inspection)) => {
-            if inspection.is_rehearsed {
+            if is_rehearsed {
                 report.fact("Trial", "a copy of the data was converted successfully");
             } else {
                 lacks_room(temporary, inspection.needed_bytes, report);
@@ -122,10 +110,11 @@ pub(super) fn check(
         Ok(None) => running::check_files(config, &mut findings, report),
         Err(error) => {
             report.refused(error);
-            return report.unchecked(
+            report.unchecked(
                 "the remaining data, disk space and conversion time were not checked: fix the \
                  reported problem, and run this command again",
             );
+            return false;
         }
     }
     // What the conversion finds wrong with the files says more, and has ended the check.
@@ -143,6 +132,28 @@ pub(super) fn check(
     }
     report
         .unchecked("whether the server's user may read its key files and write to its directories");
+    is_rehearsed
+}
+
+fn database_bytes(directory: &Path, wal_dir: Option<&Path>) -> Result<u64, String> {
+    let shown = directory.display();
+    // A Go etcd that fails on our store leaves an empty database in it.
+    if let Ok(Contents::Member(_)) = inspect(directory, wal_dir) {
+        return Err(format!(
+            "{shown} {}: start this binary on the directory, or convert the directory back for the \
+             Go etcd with `etcdutl revert`",
+            Phrase::OwnStore
+        ));
+    }
+    match fs::metadata(database(directory)) {
+        Ok(file) => Ok(file.len()),
+        Err(error) if error.kind() == ErrorKind::NotFound => Err(format!(
+            "{shown} {}, so etcd would convert nothing at startup: pass the flags of the Go etcd, \
+             or --pid",
+            Phrase::NoGoData
+        )),
+        Err(error) => Err(format!("cannot read {shown}: {error}; run this as root")),
+    }
 }
 
 fn lacks_room(temporary: &Path, bytes: u64, report: &mut Report) {
@@ -189,8 +200,8 @@ fn cost(findings: &Findings, report: &mut Report) {
 fn differences(loaded: &Loaded, findings: &Findings, report: &mut Report) {
     if findings.members.is_some_and(|members| members > 1) {
         report.differs(
-            "Go and Rust members do not work together: this member is not ready until a majority \
-             of the members runs this binary, and writes pause once during the migration",
+            "Go and Rust members do not work together: this member serves no client until a \
+             majority of the members runs this binary, and writes pause once during the migration",
         );
     }
     if findings.auth_enabled != Some(false) {

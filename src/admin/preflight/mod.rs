@@ -2,6 +2,7 @@
 //! changes nothing.
 
 mod data;
+mod memory;
 mod peers;
 mod report;
 mod running;
@@ -32,7 +33,7 @@ Usage:
   etcd preflight --pid PID
 
 Checks whether this binary can replace a Go etcd. It reports what would be refused, what would behave
-differently, and how much space and time the conversion takes. It changes nothing.
+differently, and how much space, time and memory the conversion takes. It changes nothing.
 Run it as root on each machine. It converts a copy of the data in TMPDIR, by default /var/tmp, and
 connects to the other members with this member's certificates.
 
@@ -80,7 +81,7 @@ fn failure(code: i32, reason: &str, usage: &str, output: Output) -> Exit {
 /// configuration if it is valid. Changes to the server's working directory.
 #[cfg(feature = "tools")]
 pub fn start_refusals(launch: Launch) -> (Vec<String>, Option<etcd_config::Config>) {
-    let source = Source { launch, description: String::new(), process: None };
+    let source = Source { launch, description: String::new(), process: None, unit: None };
     if let Err(reason) = source.enter() {
         return (vec![reason], None);
     }
@@ -125,7 +126,10 @@ fn check(source: &Source, current: &Launch) -> Result<Report, String> {
             source.check_same_directory(&loaded.config.member.data_dir)?;
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let runtime = runtime.map_err(|error| error.to_string())?;
-            data::check(&loaded, &access, &temporary, &runtime, &mut report);
+            let limit = source.memory_limit(loaded.config.member.memory_limit);
+            memory::adopt(limit);
+            let is_rehearsed = data::check(&loaded, &access, &temporary, &runtime, &mut report);
+            memory::check(limit, is_rehearsed, &mut report);
         }
         None => report.unchecked(
             "certificates and data cannot be checked until you fix the errors in the settings",

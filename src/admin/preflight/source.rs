@@ -6,6 +6,8 @@ use std::path::Path;
 
 use crate::config::service;
 use crate::key_advice::advise_for;
+use crate::machine::systemctl;
+use etcd_base::memory::{self, Limit};
 use etcd_config::Launch;
 use etcd_installation::{Installation, Starter, server_processes};
 
@@ -13,6 +15,7 @@ pub(super) struct Source {
     pub(super) launch: Launch,
     pub(super) description: String,
     pub(super) process: Option<u32>,
+    pub(super) unit: Option<String>,
 }
 
 impl Source {
@@ -21,14 +24,15 @@ impl Source {
     pub(super) fn find(current: &Launch) -> Result<Self, String> {
         if current.first_setting().is_some() {
             let description = "the given flags and variables".to_owned();
-            return Ok(Self { launch: current.clone(), description, process: None });
+            return Ok(Self { launch: current.clone(), description, process: None, unit: None });
         }
         let without_unit = match service(current)?.inspect(advise_for) {
             Some(Installation { starter: Starter::Unit(unit), launch, .. })
                 if unit.wrapper.is_none() =>
             {
                 let description = unit.service.unit.display().to_string();
-                return Ok(Self { launch, description, process: None });
+                let unit = Some(unit.service.name());
+                return Ok(Self { launch, description, process: None, unit });
             }
             Some(_) => "etcd.service runs another program",
             None => "there is no etcd.service",
@@ -54,7 +58,21 @@ impl Source {
         };
         let launch =
             Installation::of_process(process).inspect(advise_for).map_err(unreadable)?.launch;
-        Ok(Self { launch, description: format!("process {process}"), process: Some(process) })
+        let description = format!("process {process}");
+        Ok(Self { launch, description, process: Some(process), unit: None })
+    }
+
+    /// The limit that the server would have. With flags, this command stands for the server.
+    pub(super) fn memory_limit(&self, setting: Option<u64>) -> Limit {
+        let Some(unit) = &self.unit else {
+            return Limit::of_member(setting, memory::cgroup_limit(self.process));
+        };
+        let names = ["MainPID", "MemoryMax", "MemoryHigh", "MemoryLimit"];
+        let [process, limits @ ..] = systemctl::properties(unit, names).unwrap_or_default();
+        // The cgroup of a running service also has the limits of its slice.
+        let of_process = process.and_then(|id| memory::cgroup_limit(Some(id.parse().ok()?)));
+        let limits = limits.into_iter().filter_map(|bytes| bytes?.parse().ok());
+        Limit::of_member(setting, limits.chain(of_process).min())
     }
 
     /// Changes to the server's working directory, where its relative paths begin.

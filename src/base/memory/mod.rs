@@ -49,6 +49,24 @@ impl Limit {
     fn read(setting: Option<u64>) -> Self {
         Self::of(setting, system::limit(Path::new("/")))
     }
+
+    /// The limit of a member on this machine whose cgroup has `cgroup` bytes.
+    pub fn of_member(setting: Option<u64>, cgroup: Option<u64>) -> Self {
+        Self::of(setting, system::within_machine(Path::new("/"), cgroup))
+    }
+
+    /// Says which limit is in the way, for an error that advises more memory.
+    pub fn how_to_raise(self) -> String {
+        let size = exact_byte_size(self.bytes);
+        match self.source {
+            Source::Setting => format!("raise --memory-limit, which is {size}"),
+            Source::Cgroup => format!(
+                "raise the memory limit of the server's container or service, which is {size} (and \
+                 --memory-limit, if that is set)"
+            ),
+            Source::Machine => "add memory to the server's machine (see --memory-limit)".to_owned(),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,18 +123,19 @@ pub fn shares() -> &'static Shares {
     &sizing(None, Role::Member).shares
 }
 
-/// Says which limit is in the way, for an error that advises more memory.
+/// [`Limit::how_to_raise`] for this process.
 pub fn how_to_raise() -> String {
-    let Limit { bytes, source } = limit();
-    let size = exact_byte_size(bytes);
-    match source {
-        Source::Setting => format!("raise --memory-limit, which is {size}"),
-        Source::Cgroup => format!(
-            "raise the memory limit of the server's container or service, which is {size} (and \
-             --memory-limit, if that is set)"
-        ),
-        Source::Machine => "add memory to the server's machine (see --memory-limit)".to_owned(),
-    }
+    limit().how_to_raise()
+}
+
+/// The lowest limit of the cgroups of a process, by default of this one.
+pub fn cgroup_limit(process: Option<u32>) -> Option<u64> {
+    let process = process.map_or_else(|| "self".to_owned(), |id| id.to_string());
+    system::cgroup_bytes(Path::new("/"), &process)
+}
+
+pub fn peak_usage() -> Option<u64> {
+    system::peak_bytes(Path::new("/"))
 }
 
 /// What the process leaves of its limit at one moment.

@@ -10,8 +10,12 @@ const MAX_MARGIN_KIB: u64 = 256 << 10;
 /// The lowest limit of the process's cgroups, or the machine's memory if that is less. `root` holds
 /// `proc` and the mount points.
 pub(super) fn limit(root: &Path) -> Limit {
+    within_machine(root, cgroup_bytes(root, "self"))
+}
+
+pub(super) fn within_machine(root: &Path, cgroup: Option<u64>) -> Limit {
     let machine = machine_bytes(root);
-    match cgroup_bytes(root) {
+    match cgroup {
         Some(bytes) if bytes < machine => Limit { bytes, source: Source::Cgroup },
         _ => Limit { bytes: machine, source: Source::Machine },
     }
@@ -35,6 +39,13 @@ pub(super) fn free_bytes(root: &Path, limit: u64, available: Option<u64>) -> Opt
     Some(available.map_or(unused, |bytes| unused.min(signed(bytes))))
 }
 
+/// The most that this process has used, without the files that it has mapped.
+pub(super) fn peak_bytes(root: &Path) -> Option<u64> {
+    let status = read(&root.join("proc/self/status"));
+    let mapped = field(&status, "RssFile:").unwrap_or(0);
+    Some(field(&status, "VmHWM:")?.saturating_sub(mapped).saturating_mul(1024))
+}
+
 /// LXC shows a container's memory only in the file, which systemd's `ProcSubset=pid` hides.
 fn machine_bytes(root: &Path) -> u64 {
     if let Some(kibibytes) = field(&read(&root.join("proc/meminfo")), "MemTotal:") {
@@ -44,8 +55,8 @@ fn machine_bytes(root: &Path) -> u64 {
     info.totalram.saturating_mul(u64::from(info.mem_unit))
 }
 
-fn cgroup_bytes(root: &Path) -> Option<u64> {
-    let groups = read(&root.join("proc/self/cgroup"));
+pub(super) fn cgroup_bytes(root: &Path, process: &str) -> Option<u64> {
+    let groups = read(&root.join("proc").join(process).join("cgroup"));
     let mounts = read(&root.join("proc/self/mountinfo"));
     mounts.lines().filter_map(|line| Mount::parse(line)?.lowest_limit(root, &groups)).min()
 }

@@ -106,6 +106,18 @@ fn a_member_of_each_release_passes_running_and_stopped_and_stays_as_it_is() {
 
 #[test]
 #[ignore = "needs real etcd"]
+fn the_memory_that_the_store_needs_is_compared_with_the_limit() {
+    let mut old = GoEtcd::start(&reference::folder(), &[]);
+    preflight(&["--pid", &old.process.pid().to_string()], &[])
+        .passes(&["the store fits: the trial"]);
+    old.process.kill();
+    let with_limit = |limit: &str| of_directory(&old.data(), &[&format!("--memory-limit={limit}")]);
+    with_limit("1GB").passes(&["of the 1.0 GB of --memory-limit"]);
+    with_limit("1MiB").refuses("raise --memory-limit, which is 1 MiB, so that the member has");
+}
+
+#[test]
+#[ignore = "needs real etcd"]
 fn settings_keys_and_data_that_a_start_would_refuse_are_named() {
     let mut old = GoEtcd::start(&reference::folder(), &[]);
     old.process.kill();
