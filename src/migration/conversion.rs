@@ -9,16 +9,19 @@ pub use super::source::Progress;
 use crate::MigrationError;
 use crate::carried::Carried;
 use crate::go::log::GoLog;
-use crate::go::members::GoMembers;
+use crate::go::members::{GoMembers, StoredMembers};
 use crate::go::snapshot::GoSnapshot;
 use crate::go::v2::{V2Auth, V2Content, V2Counts};
 use crate::go::{v2_in_v3, v2_writes};
 use crate::import::{Extent, Filled, build};
 use crate::source::Source;
 use crate::v2_pending::{V2Pending, request_bytes};
+use etcd_base::files;
 use etcd_base::types::identity::Identity;
 use etcd_config as config;
 use etcd_consensus::Member;
+use etcd_snapshot::SnapshotError;
+use etcd_snapshot::contents::database;
 use etcd_storage::datadir::{
     DEFAULTS_3_3, GoDataDir, Kept, V2_PENDING, check_is_exchangeable, had_defaults_3_3,
 };
@@ -120,14 +123,21 @@ pub fn rehearse(
     })
 }
 
-/// Like [`members`], without the database, so that the member may run.
+/// Like [`members`], for a member that may run. Its database, which may change meanwhile, is read only
+/// if no other file has the members.
 pub fn logged_members(
     settings: &config::Member,
 ) -> Result<(Identity, Vec<Member>), MigrationError> {
     let member = settings.data_dir.join("member");
     let log = GoLog::read(settings.wal_dir.as_ref().unwrap_or(&member.join("wal")), u64::MAX)?;
     let snapshot = GoSnapshot::newest(&member.join("snap"), &log)?;
-    let members = GoMembers::replay(snapshot.as_ref(), &log, Vec::new(), &[])?;
+    let members = if snapshot.is_some() || log.is_whole() {
+        GoMembers::replay(snapshot.as_ref(), &log, StoredMembers::default())?
+    } else {
+        let path = database(&settings.data_dir);
+        let file = files::open(&path).map_err(SnapshotError::io("open", &path))?;
+        Source::with_database(file, &settings.data_dir, settings.wal_dir.as_deref())?.members
+    };
     Ok((Identity { member: log.member, cluster: log.cluster }, members.present()))
 }
 

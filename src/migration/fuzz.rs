@@ -5,7 +5,7 @@ use prost::Message;
 
 use crate::go::entry::{alarm_change, freezes, plain_password, request};
 use crate::go::log::{CRC, ENTRY, Entry, GoLog, METADATA, Metadata, Record};
-use crate::go::members::{Change, GoMembers, members_in};
+use crate::go::members::{Change, GoMembers, StoredMembers, members_in};
 use crate::go::snapshot::{self, Checked, Written};
 use crate::go::v2::V2Content;
 use crate::v2_pending::V2Pending;
@@ -29,7 +29,8 @@ pub fn log(bytes: &[u8]) {
                 let _ =
                     (request(entry), alarm_change(entry), freezes(entry), plain_password(entry));
             }
-            let members = GoMembers::replay(None, &log, Vec::new(), &[]).unwrap_or_default();
+            let members =
+                GoMembers::replay(None, &log, StoredMembers::default()).unwrap_or_default();
             let _ = V2Content::of(None, &log, &members).map(|content| content.to_string());
         }
     });

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crate::MigrationError;
 use crate::go::directory::lock;
 use crate::go::log::{Entry, GoLog};
-use crate::go::members::GoMembers;
+use crate::go::members::{GoMembers, StoredMembers};
 use crate::go::snapshot::GoSnapshot;
 use crate::go::v2::V2Content;
 use etcd_base::types::identity::Identity;
@@ -101,8 +101,12 @@ impl Source {
         }
         let snapshot = GoSnapshot::newest(&member_dir.join("snap"), &log)?;
         let rows = contents.members()?;
-        let removed = contents.removed_members()?;
-        let members = GoMembers::replay(snapshot.as_ref(), &log, rows.clone(), &removed)?;
+        let stored = StoredMembers {
+            rows: rows.clone(),
+            removed: contents.removed_members()?,
+            index: if is_from_3_6_on(&contents)? { applied } else { 0 },
+        };
+        let members = GoMembers::replay(snapshot.as_ref(), &log, stored)?;
         if log.last.1 < applied {
             // The Go etcd's `backup` leaves entries out. Nobody sends a sole member a snapshot.
             if rows.iter().chain(&members.present()).any(|member| member.id != log.member) {
@@ -123,7 +127,7 @@ impl Source {
     pub(crate) fn check_has_no_others(&self) -> Result<(), MigrationError> {
         let voters = self.snapshot.iter().flat_map(|snapshot| &snapshot.voters);
         let mut listed: Vec<MemberId> = voters.copied().map(MemberId).collect();
-        if self.contents.storage_version()?.is_some() {
+        if is_from_3_6_on(&self.contents)? {
             listed.extend(self.contents.members()?.iter().map(|row| row.id));
         }
         let removed = self.members.removed();
@@ -138,7 +142,12 @@ impl Source {
     }
 
     pub(crate) fn v2(&self) -> Result<V2Content, MigrationError> {
-        V2Content::of(self.snapshot.as_ref(), &self.log, &self.members)
+        match V2Content::of(self.snapshot.as_ref(), &self.log, &self.members) {
+            Err(MigrationError::V2Incomplete { .. }) if is_from_3_6_on(&self.contents)? => {
+                Ok(V2Content { has_version: true, ..V2Content::default() })
+            }
+            content => content,
+        }
     }
 
     /// The entry at which the database stands.
@@ -198,6 +207,12 @@ impl Source {
         let name = |member: Member| format!("{} ({})", member.name, member.id);
         self.members.present().into_iter().map(name).collect::<Vec<_>>().join(", ")
     }
+}
+
+/// These releases serve no v2 keys, and keep the members in the database. Their `.snap` files hold
+/// nothing else, and etcd 3.7 does not read them.
+fn is_from_3_6_on(contents: &Contents) -> Result<bool, MigrationError> {
+    Ok(contents.storage_version()?.is_some())
 }
 
 /// A copy by the Go etcd's `backup` lacks its member, and may lack buckets, until its first start.

@@ -187,6 +187,11 @@ impl GoLog {
         Ok(log)
     }
 
+    /// Whether the WAL has every entry since the first.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.complete_from <= 1
+    }
+
     fn take(&mut self, kind: i64, data: Bytes, applied: u64) -> Result<(), String> {
         let failed = |error: prost::DecodeError| error.to_string();
         match kind {

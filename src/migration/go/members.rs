@@ -57,6 +57,15 @@ pub(crate) enum MemberChange {
     Removed(u64),
 }
 
+/// The members that a database lists.
+#[derive(Debug, Default)]
+pub(crate) struct StoredMembers {
+    pub(crate) rows: Vec<Member>,
+    pub(crate) removed: Vec<MemberId>,
+    /// The last entry whose change they are sure to reflect.
+    pub(crate) index: u64,
+}
+
 /// The present and the removed members of a Go etcd cluster.
 #[derive(Debug, Default)]
 pub(crate) struct GoMembers {
@@ -69,22 +78,27 @@ pub(crate) struct GoMembers {
 }
 
 impl GoMembers {
-    /// Applies the WAL's membership changes to the `.snap` file. `rows` and `removed` come from the
-    /// database, and count only if there is nothing else: a restore by etcd 3.3 or 3.4 leaves those of
-    /// the old cluster there, whose IDs the new one may use again.
+    /// Applies the WAL's membership changes to the `.snap` file. `stored` counts only if there is
+    /// nothing else: a restore by etcd 3.3 or 3.4 leaves the old cluster's members in the database,
+    /// whose IDs the new one may use again.
     pub(crate) fn replay(
         snapshot: Option<&GoSnapshot>,
         log: &GoLog,
-        rows: Vec<Member>,
-        removed: &[MemberId],
+        stored: StoredMembers,
     ) -> Result<Self, MigrationError> {
-        let removed: BTreeSet<u64> = removed.iter().map(|id| id.0).collect();
+        let rows = stored.rows;
+        let removed: BTreeSet<u64> = stored.removed.iter().map(|id| id.0).collect();
+        let from = match snapshot {
+            Some(snapshot) => snapshot.index,
+            None if log.is_whole() => 0,
+            None => stored.index,
+        };
         let mut members = match snapshot {
             Some(GoSnapshot { path, tree, .. }) => {
                 members_in(tree).map_err(|why| SnapshotError::File { path: path.clone(), why })?
             }
             // No `.snap` file is needed: the WAL has every membership change since entry 1.
-            None if log.complete_from <= 1 => Self::default(),
+            None if log.is_whole() => Self::default(),
             None => Self {
                 present: rows.iter().map(|row| (row.id.0, row.clone())).collect(),
                 removed: removed.clone(),
@@ -92,7 +106,6 @@ impl GoMembers {
             },
         };
         let ever_added = rows.iter().map(|row| row.id.0).chain(removed.iter().copied()).collect();
-        let from = snapshot.map_or(0, |snapshot| snapshot.index);
         for entry in log.entries.values() {
             if entry.is_change_of_members() && entry.index > from {
                 let damaged = |why: String| SnapshotError::Entry {
@@ -251,6 +264,20 @@ mod tests {
     }
 
     #[test]
+    fn without_a_snap_file_only_changes_that_the_database_lacks_are_applied() {
+        let mut log = GoLog::default();
+        log.complete_from = 5;
+        for (index, node) in [(5, 2), (7, 3)] {
+            let context = format!(r#"{{"peerURLs":["http://a:{node}"]}}"#).into();
+            let data = Change { kind: ADD, node, context }.encode_to_vec().into();
+            log.entries.insert(index, Entry { kind: 1, term: 1, index, data });
+        }
+        let stored = StoredMembers { index: 6, ..StoredMembers::default() };
+        let members = GoMembers::replay(None, &log, stored).unwrap().present();
+        assert_eq!(Vec::from_iter(members.iter().map(|it| it.id.0)), [3]);
+    }
+
+    #[test]
     fn whatever_the_database_lists_the_members_are_those_of_the_log() {
         for seed in 0..200 {
             let mut random = fastrand::Rng::with_seed(seed);
@@ -273,7 +300,8 @@ mod tests {
             let row =
                 |id| Member { id, name: String::new(), peer_urls: Vec::new(), is_learner: false };
             let rows = some().into_iter().map(row).collect();
-            let members = GoMembers::replay(None, &log, rows, &some()).unwrap();
+            let stored = StoredMembers { rows, removed: some(), index: 11 };
+            let members = GoMembers::replay(None, &log, stored).unwrap();
             assert!(members.present().iter().map(|it| it.id).eq(present), "seed {seed}");
             assert!(members.removed().into_iter().eq(removed), "seed {seed}");
         }

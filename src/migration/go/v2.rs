@@ -12,7 +12,7 @@ use time::format_description::well_known::Rfc3339;
 
 use super::entry::v2_request;
 use super::log::GoLog;
-use super::members::GoMembers;
+use super::members::{GoMembers, StoredMembers};
 use super::snapshot::GoSnapshot;
 use super::v2_tree::V2Tree;
 use crate::MigrationError;
@@ -107,7 +107,7 @@ impl V2Content {
         let member = data_dir.join("member");
         let log = GoLog::read(wal_dir.unwrap_or(&member.join("wal")), u64::MAX)?;
         let snapshot = GoSnapshot::newest(&member.join("snap"), &log)?;
-        let members = GoMembers::replay(snapshot.as_ref(), &log, Vec::new(), &[])?;
+        let members = GoMembers::replay(snapshot.as_ref(), &log, StoredMembers::default())?;
         Self::of(snapshot.as_ref(), &log, &members)
     }
 
