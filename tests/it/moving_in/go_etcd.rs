@@ -20,11 +20,15 @@ pub(crate) fn releases() -> Vec<PathBuf> {
     usual.chain(more.iter().flat_map(std::env::split_paths)).collect()
 }
 
+/// The second number of a release's version.
+pub(super) fn minor(release: &Path) -> u32 {
+    let version = Command::new(release.join("etcd")).arg("--version").output().unwrap().stdout;
+    String::from_utf8(version).unwrap().split('.').nth(1).unwrap().parse().unwrap()
+}
+
 /// Whether a release has `--enable-v2`.
 pub(super) fn serves_v2(release: &Path) -> bool {
-    let version = Command::new(release.join("etcd")).arg("--version").output().unwrap().stdout;
-    let version = String::from_utf8(version).unwrap();
-    ["3.3.", "3.4.", "3.5."].iter().any(|old| version.starts_with(&format!("etcd Version: {old}")))
+    minor(release) <= 5
 }
 
 pub(super) struct GoEtcd {

@@ -7,10 +7,13 @@ use prost::Message;
 
 use super::assert_says;
 use super::exchange::refusal;
+use super::oracle::go_wal::files;
 use super::past::OldCluster;
 use super::v2::{get, send};
+use crate::support::cluster::requests::try_put;
 use crate::support::http::post;
 use crate::support::reference;
+use crate::support::session::put_request;
 
 /// `preflight` and the start must give the same advice.
 fn assert_refused(old: &mut OldCluster, advice: &str) {
@@ -20,9 +23,7 @@ fn assert_refused(old: &mut OldCluster, advice: &str) {
 }
 
 fn newest(old: &OldCluster, kind: &str) -> PathBuf {
-    let entries = fs::read_dir(old.cluster.members[0].data().join("member").join(kind)).unwrap();
-    let paths = entries.map(|entry| entry.unwrap().path());
-    paths.filter(|path| path.extension().is_some_and(|it| it == kind)).max().unwrap()
+    files(&old.cluster.members[0].data(), kind).pop().unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -156,6 +157,36 @@ async fn a_write_that_was_refused_for_space_stays_refused_after_the_alarm_is_cle
     old.cluster.stop(0);
     old.start_ours().await;
     assert_eq!([old.ctl(0, "get refused"), old.ctl(0, "alarm list")], ["", ""]);
+}
+
+/// etcd 3.7 does not read its `.snap` files, and etcd 3.8 writes none.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs real etcd"]
+async fn a_cluster_without_snap_files_and_with_a_purged_wal_converts() {
+    let mut old = OldCluster::start(&reference::newest(), 3, &["--snapshot-count=5"]).await;
+    let value = "x".repeat(1 << 20);
+    while old.cluster.members.iter().any(|member| files(&member.data(), "wal").len() < 2) {
+        let _ = try_put(&old.cluster.client(0), put_request("large", &value)).await;
+    }
+    let url = old.cluster.members[0].peer_url();
+    assert_says(&old.ctl(0, &format!("member add twin --peer-urls={url}")), "already exists");
+    for number in 0..12 {
+        old.ctl(0, &format!("put k {number}"));
+    }
+    let members = old.ctl(0, "member list");
+    for member in old.all() {
+        old.ctl(member, "get k");
+        let data = old.cluster.members[member].data();
+        fs::remove_file(&files(&data, "wal")[0]).unwrap();
+        files(&data, "snap").iter().for_each(|path| fs::remove_file(path).unwrap());
+    }
+    old.preflight(0).passes(&["converted successfully"]);
+    old.cluster.kill(2);
+    old.preflight(0).passes(&[&old.cluster.members[2].peer_url()]);
+    old.launch_go(2);
+    old.kill_all();
+    old.start_ours().await;
+    assert_eq!([old.ctl(1, "get k"), old.ctl(2, "member list")], ["k\n11\n".to_owned(), members]);
 }
 
 #[derive(Message)]

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::exchange::{go_cluster, launch_go, wait_log};
+use super::go_etcd::minor;
 use super::preflight::{Outcome, preflight};
 use super::{run, try_etcdctl};
 use crate::support::cluster::{Cluster, Plan};
@@ -14,6 +15,8 @@ use crate::support::wait::eventually;
 pub(super) struct OldCluster {
     pub(super) cluster: Cluster,
     pub(super) release: PathBuf,
+    /// What the next starts of the Go etcd have instead of the plan's flag.
+    pub(super) snapshot_count: Option<u64>,
 }
 
 impl OldCluster {
@@ -21,7 +24,7 @@ impl OldCluster {
         let election = if size == 1 { 100 } else { 1_000 };
         let plan = Plan::of(size).paced(election / 10, election).flags(flags);
         let cluster = go_cluster(release, plan.flags(&["--strict-reconfig-check=false"])).await;
-        let mut old = Self { cluster, release: release.to_owned() };
+        let mut old = Self { cluster, release: release.to_owned(), snapshot_count: None };
         // With this flag, the Go etcd fails on `/version`.
         if flags.iter().any(|flag| flag.starts_with("--experimental-enable-v2v3")) {
             wait_log(&mut old.cluster.members[0], &["set the initial cluster version"]);
@@ -77,7 +80,15 @@ impl OldCluster {
     }
 
     pub(super) fn launch_go(&mut self, member: usize) {
+        let flags = self.cluster.members[member].bootstrap.clone();
+        let count = self.snapshot_count.map(|count| format!("--snapshot-count={count}"));
+        self.cluster.members[member].bootstrap.extend(count);
         launch_go(&mut self.cluster, member, &self.release);
+        self.cluster.members[member].bootstrap = flags;
+    }
+
+    pub(super) fn minor(&self) -> u32 {
+        minor(&self.release)
     }
 
     pub(super) fn kill_all(&mut self) {
@@ -107,21 +118,24 @@ impl OldCluster {
         self.wait_ready().await;
     }
 
-    pub(super) async fn replace(&mut self, member: usize) {
+    pub(super) async fn replace(&mut self, member: usize, as_learner: bool) {
         let id = self.cluster.id(member).await;
         let other = (member + 1) % 3;
         self.cluster.kill(member);
         self.cluster.leader().await;
         self.ctl(other, &format!("member remove {id:x}"));
-        self.add(member, other).await;
+        self.add(member, other, as_learner).await;
     }
 
-    async fn add(&mut self, member: usize, through: usize) {
+    async fn add(&mut self, member: usize, through: usize, as_learner: bool) {
         let url = self.cluster.members[member].peer_url();
         fs::remove_dir_all(self.cluster.members[member].data()).unwrap();
         eventually("the new member in every list", || {
             // An ID follows from the URL and the second, so it may be one that was just removed.
-            self.ctl(through, &format!("member add m{member} --peer-urls={url}"));
+            self.ctl(
+                through,
+                &format!("member add m{member} --peer-urls={url} --learner={as_learner}"),
+            );
             self.cluster
                 .running()
                 .iter()
@@ -132,6 +146,13 @@ impl OldCluster {
         self.cluster.joins(member, &listed);
         self.launch_go(member);
         self.cluster.wait_ready(member).await;
+        if as_learner {
+            let promote = format!("member promote {:x}", self.cluster.id(member).await);
+            eventually("the promotion", || {
+                try_etcdctl(&self.address(through), &promote).0.then_some(())
+            });
+            eventually("a voter", || try_etcdctl(&self.address(member), "get k").0.then_some(()));
+        }
     }
 
     /// Restores a snapshot with the first names and token, which gives the first IDs.
@@ -161,7 +182,7 @@ impl OldCluster {
         self.cluster.members[survivor].bootstrap.pop();
         self.cluster.wait_ready(survivor).await;
         for member in self.all().filter(|member| *member != survivor) {
-            self.add(member, survivor).await;
+            self.add(member, survivor, false).await;
         }
     }
 }

@@ -1,86 +1,40 @@
 //! Three members of the Go etcd get a random past. Then it starts on one copy of their directories,
 //! and this program on another.
 
+pub(super) mod go_wal;
+mod kinds;
+mod life;
+
 use std::collections::BTreeMap;
 use std::fs;
+use std::path::PathBuf;
 use std::process::Command;
+use std::thread;
 
+use etcd::proto::etcdserverpb::alarm_request::AlarmAction;
+use etcd::proto::etcdserverpb::{AlarmRequest, AlarmType};
 use fastrand::Rng;
+use parking_lot::Mutex;
 use serde_json::Value;
 
+use self::kinds::Kinds;
+use self::life::Life;
 use super::exchange::{WAITING, wait_log};
+use super::go_etcd::{minor, releases, serves_v2};
 use super::past::OldCluster;
 use super::{assert_says, run, v2};
-use crate::support::cluster::requests::{prefix, range};
+use crate::support::cluster::requests::{prefix, range, rpc};
 use crate::support::http::post;
-use crate::support::random::RngExt;
 use crate::support::reference;
+use crate::support::wait::comes_true;
 
-fn write(old: &OldCluster, random: &mut Rng) {
-    let member = random.usize(..3);
-    v2::write_at_random(&old.address(member), random.u64(..), 12);
-    let lease = old.ctl(member, "lease grant 5000").split(' ').nth(1).unwrap().to_owned();
-    for _ in 0..12 {
-        let [name, other] = [(); 2].map(|()| random.char('a'..='b'));
-        let access = random.pick(&["read", "write"]);
-        let lines = [
-            (3, format!("put k{name} {other}")),
-            (2, format!("put k{name}{other} 1 --lease={lease}")),
-            (1, format!("del k{name}")),
-            (1, format!("lease revoke {lease}")),
-            (1, format!("user add {name}:pw")),
-            (1, format!("user delete {name}")),
-            (2, format!("user grant-role {name} {other}")),
-            (3, format!("role add {name}")),
-            (1, format!("role delete {name}")),
-            (2, format!("role grant-permission {name} {access} c d")),
-            (2, format!("role grant-permission {name} {access} c")),
-        ];
-        old.ctl(member, &random.weighted(&lines));
-    }
-    // Until a later key is on its disk, a member of etcd 3.3 applies changes of users again at each
-    // start, and then differs from the others.
-    old.ctl(member, "put k last");
-    for member in old.all() {
-        old.ctl(member, "get k");
-        old.ctl(member, "defrag");
-    }
-}
+/// How many pasts run at a time.
+const PARALLEL: u64 = 4;
 
-async fn live(random: &mut Rng) -> OldCluster {
-    let snapshots = format!("--snapshot-count={}", random.pick(&[20, 100_000]));
-    let mut old = OldCluster::start(&reference::oldest(), 3, &["--enable-v2", &snapshots]).await;
-    // A release starts only on the data of the one before it.
-    let mut later =
-        reference::others().into_iter().take(1).flat_map(|it| [it, reference::patched()]);
-    for _ in 0..4 {
-        write(&old, random);
-        let member = random.usize(..3);
-        let event = random.pick(&["replace", "replace", "restore", "force", "upgrade", "kill"]);
-        eprintln!("{event} {member}");
-        match event {
-            "replace" => old.replace(member).await,
-            "restore" => old.restore().await,
-            "force" => {
-                // After a kill, the Go etcd may cut a write from its log that its database has, and the
-                // new members then differ from this one.
-                old.cluster.stop(member);
-                old.force(member).await;
-            }
-            "upgrade" => {
-                old.all().for_each(|member| old.cluster.stop(member));
-                old.release = later.next().unwrap_or(old.release);
-                old.start_go().await;
-                old.wait_for_version();
-            }
-            _ => {
-                old.kill_all();
-                old.start_go().await;
-            }
-        }
-    }
-    write(&old, random);
-    old
+/// One release of each minor version that is at hand, by that version.
+fn by_minor() -> BTreeMap<u32, PathBuf> {
+    let all = [reference::oldest(), reference::newest()].into_iter().chain(releases());
+    all.map(|release| (minor(&release), release)).collect()
 }
 
 /// What each member serves in version 3, and in version 2.
@@ -90,13 +44,16 @@ async fn facts(old: &mut OldCluster) -> (Vec<String>, Vec<BTreeMap<String, Value
         assert_says(&old.ctl(0, "auth disable --user=root:pw"), "Disabled");
     }
     old.wait_ready().await;
+    let has_v2 = serves_v2(&old.release);
     let mut facts = Vec::new();
     for member in old.all() {
         let keys = range(&old.cluster.client(member), prefix("k")).await;
         let header = keys.header.unwrap();
         let mut lines = vec![format!("{is_guarded} {:x} {:?}", header.cluster_id, keys.kvs)];
         for line in
-            ["member list", "lease list", "user get a", "user get b", "role get a", "role get b"]
+            "member list;lease list;alarm list;get k --rev=2;user list;user get a;user get b;\
+            role list;role get a;role get b"
+                .split(';')
         {
             // The TTLs of version 2 are leases here.
             let is_fact = |it: &&str| {
@@ -109,24 +66,47 @@ async fn facts(old: &mut OldCluster) -> (Vec<String>, Vec<BTreeMap<String, Value
         lines.sort();
         facts.push(lines.join("\n"));
     }
-    (facts, old.all().map(|member| v2::nodes(&old.address(member))).collect())
+    let nodes = |member| if has_v2 { v2::nodes(&old.address(member)) } else { BTreeMap::new() };
+    (facts, old.all().map(nodes).collect())
 }
 
-/// Returns whether a member was refused at first.
-async fn compare(seed: u64) -> bool {
-    eprintln!("to repeat this: ORACLE_FIRST={seed} ORACLE_SEEDS=1");
+/// Returns the past's last release, what its first member has, and whether a member was refused at
+/// first.
+#[tokio::main(flavor = "multi_thread", worker_threads = 2)]
+async fn compare(seed: u64) -> (u32, Kinds, bool) {
     let mut random = Rng::with_seed(seed);
-    let mut old = live(&mut random).await;
+    let releases = by_minor();
+    let last = *releases.keys().nth(usize::try_from(seed).unwrap() % releases.len()).unwrap();
+    // A release starts only on the data of the one before it.
+    let earlier = (0..last).rev().take_while(|minor| releases.contains_key(minor)).count();
+    let first = last - random.u32(..=u32::try_from(earlier).unwrap());
+    let path = Vec::from_iter(releases.range(first..=last).map(|(_, release)| release.clone()));
+    // A past that ends with etcd 3.6 or later has no v2 keys, on which that would not start.
+    let has_v2 = last <= 5;
+    let mut life = Life::begin(&path[0], has_v2, &mut random).await;
+    life.go_on(&path[1..]).await;
+    life.end(!seed.is_multiple_of(7)).await;
+    let mut old = life.old;
     old.cluster.kill(random.usize(1..3));
     old.cluster.leader().await;
-    v2::write_at_random(&old.address(0), seed, 10);
-    old.ctl(0, "put k late");
-    if random.bool() {
-        for line in ["user add root:pw", "user grant-role root root", "auth enable"] {
-            old.ctl(0, line);
-        }
+    if has_v2 {
+        v2::write_at_random(&old.address(0), seed, 10);
     }
-    compare_copies(old, &mut random).await
+    old.ctl(0, "put k late");
+    if seed % 3 != 1 {
+        let action = AlarmAction::Activate.into();
+        let alarm = AlarmRequest { action, member_id: 1, alarm: AlarmType::Nospace.into() };
+        let client = old.cluster.client(0);
+        comes_true("an alarm", async || rpc(client.maintenance().alarm(alarm)).await.ok()).await;
+        old.ctl(0, "put k refused");
+        old.ctl(0, "defrag");
+    }
+    if random.bool() {
+        old.ctl(0, "auth enable");
+    }
+    old.kill_all();
+    let found = kinds::found(&old.cluster.members[0].data());
+    (last, found, compare_copies(old, &mut random).await)
 }
 
 async fn compare_copies(mut old: OldCluster, random: &mut Rng) -> bool {
@@ -170,16 +150,35 @@ async fn compare_copies(mut old: OldCluster, random: &mut Rng) -> bool {
     refusal.is_some()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test]
 #[ignore = "needs real etcd"]
-async fn after_any_past_both_programs_serve_the_same() {
+fn after_any_past_both_programs_serve_the_same() {
     let number = |name, default: u64| std::env::var(name).map_or(default, |it| it.parse().unwrap());
     let first = number("ORACLE_FIRST", 1);
-    let count = number("ORACLE_SEEDS", 3);
-    let mut refused = 0;
-    for seed in first..first + count {
-        refused += u64::from(compare(seed).await);
+    let count = number("ORACLE_SEEDS", 4);
+    let seeds = Mutex::new(first..first + count);
+    let next = || seeds.lock().next();
+    let work = || {
+        Vec::from_iter(std::iter::from_fn(next).map(|seed| {
+            let repeat = format!("ORACLE_FIRST={seed} ORACLE_SEEDS=1");
+            thread::Builder::new().name(repeat).spawn(move || compare(seed)).unwrap().join().ok()
+        }))
+    };
+    let pasts = thread::scope(|scope| {
+        let workers = Vec::from_iter((0..PARALLEL).map(|_| scope.spawn(work)));
+        Vec::from_iter(workers.into_iter().flat_map(|worker| worker.join().unwrap()))
+    });
+    let pasts: Option<Vec<_>> = pasts.into_iter().collect();
+    let pasts = pasts.expect("a past has failed; its thread has the variables that repeat it");
+    for minor in by_minor().into_keys().filter(|_| count >= PARALLEL) {
+        // An alarm of any release counts, so that some pasts can end without one.
+        let found = pasts.iter().flat_map(|(last, kinds, _)| {
+            kinds.iter().filter(move |kind| *last == minor || *kind == "database: alarm").cloned()
+        });
+        let missing = &kinds::defined(minor) - &found.collect();
+        assert!(missing.is_empty(), "no past of etcd 3.{minor} has {missing:?}");
     }
+    let refused = pasts.iter().filter(|(.., is_refused)| *is_refused).count();
     eprintln!("refused until the advice was followed: {refused} of {count}");
 }
 
@@ -187,8 +186,8 @@ async fn after_any_past_both_programs_serve_the_same() {
 #[ignore = "needs real etcd"]
 async fn a_member_whose_database_lists_the_others_as_removed_waits_for_them() {
     let mut old = OldCluster::start(&reference::oldest(), 3, &[]).await;
-    old.replace(1).await;
-    old.replace(2).await;
+    old.replace(1, false).await;
+    old.replace(2, false).await;
     old.restore().await;
     old.cluster.kill(0);
     old.preflight(0).passes(&["members: 3"]);
@@ -207,8 +206,9 @@ async fn a_member_whose_database_lists_the_others_as_removed_waits_for_them() {
 #[ignore = "needs real etcd"]
 async fn a_cluster_that_died_in_a_change_of_members_converts_by_the_advice() {
     let mut random = Rng::with_seed(1);
-    let mut old = OldCluster::start(&reference::oldest(), 3, &[]).await;
-    write(&old, &mut random);
+    let mut life = Life::begin(&reference::oldest(), true, &mut random).await;
+    life.write();
+    let mut old = life.old;
     // The URL stays, so it makes no difference whether the next leader commits this.
     let url = old.cluster.members[0].peer_url();
     let change = format!(r#"{{"ID":"{}","peerURLs":["{url}"]}}"#, old.cluster.id(0).await);
