@@ -58,7 +58,7 @@ run_the_role() {
   need_ansible
   cached "$tools/python-apt" unpack_debs python3-apt python-apt-common || fail "apt-get cannot download python3-apt"
   once "$cache/python-2.7" fetch_from_conda python=2.7.15
-  mkdir "$work/layers/python-apt"
-  cp -a "$tools/python-apt/root/usr" "$work/layers/python-apt/"
-  tell_story ANSIBLE_DIR="$ansible" PYTHON2_DIR="$cache/python-2.7" container_seconds=3600
+  once "$work/layers/python-apt" copy_python_apt
+  tell_story ANSIBLE_DIR="$ansible" PYTHON2_DIR="$cache/python-2.7" DEBIAN_ETCD_DIR="$debian_etcd" container_seconds=3600
 }
+copy_python_apt() { mkdir "$1" && cp -a "$tools/python-apt/root/usr" "$1/"; } # FOLDER

@@ -6,7 +6,7 @@ import re
 import threading
 
 from client import Client
-from hosts import LAYERS, Host, eventually, power_on, require
+from hosts import LAYERS, WIRE, Host, eventually, power_on, require
 from lab import BUILT, CLIENT, CLIENT_FILES, OUTSIDE, PROGRAMS, Lab, Machine, block, chapter, copy
 
 NETWORK = "atomic.io/network/config"
@@ -81,30 +81,36 @@ def make_old_certificates() -> None:
     new = "openssl req -x509 -newkey rsa:2048 -nodes -days 2"
     OUTSIDE.run(f"""mkdir {CLIENT} && cd {CLIENT} && {new} -subj /CN=ca -keyout ca.key -out ca.crt &&
         {new} -subj /CN=etcd -CA ca.crt -CAkey ca.key -keyout writer.key -out writer.crt \
-        -addext basicConstraints=CA:false -addext subjectAltName=IP:10.0.0.5,IP:10.0.0.6,IP:10.0.0.7""")
+        -addext basicConstraints=CA:false -addext subjectAltName=IP:10.0.0.5,IP:10.0.0.6,IP:10.0.0.7,IP:{WIRE}""")
 
 
-def new_centos_host(lab: Lab, number: int) -> Machine:
-    host = lab.new_host(number)
-    host.name = f"m{number}"
+def old_settings(host: Machine, ca: str) -> list[str]:
+    """`ca` is the part of the variables that name the CA, which differs between releases."""
+    files = {ca: "ca.crt", "CERT": "writer.crt", "KEY": "writer.key"}
+    settings = [
+        f"NAME={host.name}",
+        *(f"{use}_CLIENT_URLS=https://{host.address}:2379" for use in ("LISTEN", "ADVERTISE")),
+        *(f"{use}_PEER_URLS=https://{host.address}:2380" for use in ("LISTEN", "INITIAL_ADVERTISE")),
+        "INITIAL_CLUSTER=db1=https://10.0.0.5:2380,db2=https://10.0.0.6:2380,db3=https://10.0.0.7:2380",
+        *(f"{side}{part}_FILE=/etc/etcd/ssl/{file}" for side in ("", "PEER_") for part, file in files.items()),
+    ]
+    return [f"ETCD_{setting}" for setting in settings]
+
+
+def install_centos_etcd(host: Machine) -> None:
     mounts = {"/srv/etcd": BUILT / "first", "/srv/theirs": BUILT / "stand-ins/RPMS", "/root/etcd": PROGRAMS / "etcd"}
     host.nspawn_options = [f"--bind-ro={source}:{inside}" for inside, source in mounts.items()]
     host.write("/etc/yum.repos.d/base.repo", "[base]\nname=base\nbaseurl=file:///srv/theirs\ngpgcheck=0\n")
     power_on(host)
     host.run("yum --quiet install etcd")
     copy(host.path("/etc/etcd/ssl"), CLIENT)
-    files = {"CA": "ca.crt", "CERT": "writer.crt", "KEY": "writer.key"}
-    settings = [
-        f"NAME={host.name}",
-        *(f"{use}_CLIENT_URLS=https://{host.address}:2379" for use in ("LISTEN", "ADVERTISE")),
-        *(f"{use}_PEER_URLS=https://{host.address}:2380" for use in ("LISTEN", "INITIAL_ADVERTISE")),
-        "INITIAL_CLUSTER=m1=https://10.0.0.5:2380,m2=https://10.0.0.6:2380,m3=https://10.0.0.7:2380",
-        *(f"{side}{part}_FILE=/etc/etcd/ssl/{file}" for side in ("", "PEER_") for part, file in files.items()),
-        "DEBUG=false",
-        "LOG_OUTPUT=default",
-    ]
-    host.append("/etc/etcd/etcd.conf", *(f"ETCD_{setting}" for setting in settings))
+    host.append("/etc/etcd/etcd.conf", *old_settings(host, "CA"), "ETCD_DEBUG=false", "ETCD_LOG_OUTPUT=default")
     host.run("chown -R etcd: /etc/etcd/ssl && systemctl daemon-reload && systemctl start --no-block etcd")
+
+
+def new_centos_host(lab: Lab, number: int) -> Machine:
+    host = lab.new_host(number)
+    install_centos_etcd(host)
     host.write("/etc/yum.repos.d/etcd.repo", block("repository").read_text())
     return host
 

@@ -8,6 +8,8 @@ from hosts import set_up_namespaces
 from lab import Lab
 from life import live_on_three_hosts, live_with_one_issuer
 from role import run_the_role
+from role_migration import migrate_by_role
+from rollout import roll_out
 from trust import trust_new_cluster, trust_upgraded_cluster
 from tutorial import follow_the_tutorial
 from unattended import set_up_unattended
@@ -22,6 +24,8 @@ STORIES = {
     "trust": trust_new_cluster,
     "trust_upgraded": trust_upgraded_cluster,
     "ansible": run_the_role,
+    "ansible_go": migrate_by_role,
+    "rollout": roll_out,
 }
 
 set_up_namespaces()

@@ -28,12 +28,19 @@ def publish(build: str) -> None:
     (WEB / "etcd").symlink_to(BUILT / build)
 
 
+def serve_repositories() -> None:
+    WEB.mkdir()
+    publish("first")
+    serve = ["python3", "-m", "http.server", "80", "--bind", WIRE, "--directory", WEB]
+    subprocess.Popen(serve, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+
+
 def make_like_centos(host: Machine) -> None:
     subprocess.run(["cp", "-a", os.environ["PYTHON2_DIR"], host.path("/opt/python2")], check=True)
     host.write("/opt/python", CENTOS_PYTHON)
     shutil.copy(next(BUILT.glob("stand-ins/RPMS/noarch/centos7-base-*.rpm")), host.path("/root/base.rpm"))
     host.write("/etc/dnf/vars/releasever", "7\n")
-    host.run("chmod 755 /opt/python && mkdir -p /etc/yum.repos.d && rpm --install /root/base.rpm")
+    host.run("chmod 755 /opt/python && mkdir -p /etc/yum.repos.d && rpm --install --replacepkgs /root/base.rpm")
     # Ansible chooses the package manager by the programs that it finds.
     host.run("rm /usr/bin/apt-get /etc/debian_version")
     host.write("/usr/lib/os-release", "NAME=Linux\nID=linux\n")
@@ -195,10 +202,7 @@ def grow_by_role(lab: Lab, prepared: Path) -> None:
 def run_the_role(lab: Lab) -> None:
     print("LEFT OUT: ssh, sudo and yum 3; the upgrade test installs a newer package with the same binaries")
     lab.layers = [LAYERS / "guest", LAYERS / "python-apt"]
-    WEB.mkdir()
-    publish("first")
-    serve = ["python3", "-m", "http.server", "80", "--bind", WIRE, "--directory", WEB]
-    subprocess.Popen(serve, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    serve_repositories()
     prepared = prepare_cluster()
     write_inventory(prepared, ALL)
     hosts = [lab.new_host(number) for number in (1, 2, 3, 4)]

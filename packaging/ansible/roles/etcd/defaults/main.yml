@@ -9,4 +9,6 @@ etcd_repository_key: etcd.asc
 etcd_version: ""
 etcd_settings: {}
 etcd_applications: []
+etcd_migrate: false
+etcd_client_environment: {}
 etcd_timeout: 300

@@ -47,6 +47,12 @@ argument_specs:
           on_renew:
             description: A shell command that root runs after each renewal.
             type: str
+      etcd_migrate:
+        description: Whether members that run the distribution's Go etcd are migrated.
+        type: bool
+      etcd_client_environment:
+        description: The C(ETCDCTL_*) variables with which a host reaches its own member, if that has been migrated.
+        type: dict
       etcd_timeout:
         description: The seconds to wait for a join, and at least for a healthy cluster.
         type: int

@@ -19,6 +19,17 @@
   changed_when: false
   when: _etcd_has_apt
 
+- name: See which etcd is installed
+  ansible.builtin.command: etcd --version
+  register: _etcd_installed
+  check_mode: false
+  changed_when: _etcd_is_go and ansible_check_mode
+  failed_when: false
+
+- name: Migrate from the Go etcd
+  ansible.builtin.include_tasks: migrate.yml
+  when: _etcd_is_go
+
 - name: See whether a member runs here # noqa: command-instead-of-module
   ansible.builtin.command: systemctl is-active etcd.service
   register: _etcd_service
@@ -30,10 +41,12 @@
   ansible.builtin.import_tasks: package.yml
   vars:
     _etcd_dry_run: "{{ ansible_check_mode }}"
-  when: not _etcd_is_running
+  # An interrupted migration may have removed Debian's package.
+  environment: "{{ {'REPLACE_GO_ETCD': 'yes'} if etcd_migrate | bool else {} }}"
+  when: not _etcd_is_running and not _etcd_is_go
 
 - name: Set up the host, unless check mode has left out its package
-  when: not (ansible_check_mode and not _etcd_is_running and _etcd_package is changed)
+  when: not (ansible_check_mode and (_etcd_is_go or not _etcd_is_running and _etcd_package is changed))
   block:
     - name: Check that the program is not the Go etcd
       ansible.builtin.command: etcd --version

@@ -5,12 +5,27 @@
     _etcd_dry_run: "{{ ansible_check_mode }}"
   when: not _etcd_is_running
 
+- name: See whether the member has the unit and the certificates that it had with the Go etcd
+  ansible.builtin.shell: >-
+    cd /etc/systemd/system && test -f etcd.service && ! grep -q ETCD_MEMBER_FILE etcd.service && test ! -e /etc/etcd/pki/member.json
+  register: _etcd_old_unit
+  check_mode: false
+  changed_when: false
+  failed_when: false
+
+- name: Start a migrated member
+  ansible.builtin.systemd_service:
+    name: etcd.service
+    state: started
+  when: _etcd_is_migrated
+
 - name: Start the member if it is enrolled
   ansible.builtin.import_tasks: enrolled.yml
   vars:
     _etcd_wanted_name: "{{ etcd_name }}"
     _etcd_flags: [--now]
     _etcd_may_be_older: "{{ _etcd_is_running }}"
+  when: not _etcd_is_migrated
 
 - name: Make the host a member
   ansible.builtin.include_tasks: enrol.yml

@@ -4,6 +4,9 @@ _etcd_is_member: "{{ inventory_hostname in _etcd_members }}"
 _etcd_is_running: "{{ _etcd_service.rc == 0 }}"
 _etcd_has_apt: "{{ ansible_facts.pkg_mgr == 'apt' }}"
 _etcd_package_name: "etcd{{ '' if etcd_version in ['', 'latest'] else ('=' if _etcd_has_apt else '-') ~ etcd_version }}"
+_etcd_newer_state: "{{ 'latest' if etcd_version in ['', 'latest'] else 'present' }}"
+_etcd_is_go: "{{ _etcd_is_member and _etcd_installed.rc == 0 and 'etcd in Rust' not in _etcd_installed.stdout }}"
+_etcd_is_migrated: "{{ _etcd_old_unit.rc == 0 }}"
 _etcd_key_file: "{{ '/etc/apt/keyrings' if _etcd_has_apt else '/etc/pki/rpm-gpg' }}/etcd.asc"
 
 _etcd_setting_words:
@@ -15,7 +18,7 @@ _etcd_needs_restart: >-
      or _etcd_configured.results | map(attribute='stdout') | map('from_json') | map(attribute='needs_restart', default=false) is any }}
 
 _etcd_report: "{{ _etcd_enrolled.stdout | default('{}', true) | from_json }}"
-_etcd_needs_token: "{{ _etcd_enrolled.rc == 1 }}"
+_etcd_needs_token: "{{ _etcd_enrolled.rc | default(0) == 1 }}"
 _etcd_issuers: "{{ _etcd_candidates.results | selectattr('rc', 'defined') | selectattr('rc', 'eq', 0) | list }}"
 _etcd_is_listed: "{{ etcd_name in (_etcd_issuers[0].stdout | from_json).members | map(attribute='name', default='') }}"
 _etcd_member_flags: "{{ ['--now'] + (['--address', etcd_address] if etcd_address else []) }}"
