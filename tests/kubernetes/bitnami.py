@@ -1,11 +1,13 @@
 """The phases that play docs/migrate/from-bitnami.md. The chart `neighbour` stands in for Bitnami's."""
 
 import json
+import os
 import re
 
 from chart import install_chart, is_refused, replace_volume
 from client import Client, Refused
 from cluster import SOURCE, Failed, check, eventually, run
+from documented import commands_of
 
 NEIGHBOUR = SOURCE / "tests/kubernetes/neighbour"
 
@@ -57,10 +59,18 @@ def error_of(action):
     return ""
 
 
+def pass_preflight(cluster):
+    commands = commands_of("migrate/from-bitnami.md", "preflight").replace("kubectl", f"kubectl -n {cluster.namespace}")
+    printed = run("bash", "-c", commands, folder=os.environ["PROGRAMS_DIR"])
+    check(printed.count("nothing that blocks the migration") == 3, printed)
+
+
 def move(cluster, replicas=3):
     install_theirs(cluster, replicas)
     before, token = cluster.members(), cluster.client().headers
     check("another chart" in error_of(lambda: cluster.helm("--reset-values")), "their release is upgraded")
+    if replicas == 3:
+        pass_preflight(cluster)
     uninstall_theirs(cluster)
     install_ours(cluster, replicas, "--wait")
     cluster.settle(replicas)

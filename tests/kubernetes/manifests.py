@@ -1,6 +1,7 @@
 """The phases without Helm: the plain manifests, and kubeadm's static pod."""
 
 import json
+import os
 import pathlib
 import re
 import shutil
@@ -8,6 +9,7 @@ import shutil
 from chart import check_exec, replace_volume
 from client import Client, tls_context
 from cluster import SOURCE, check, eventually, is_ready, run
+from documented import commands_of
 
 CURRENT, RELEASED = SOURCE / "packaging/kubernetes", SOURCE / "tests/released/kubernetes"
 
@@ -98,6 +100,7 @@ def static_pod(cluster):
         cluster.write_through(connect)
         check((data / "member/snap/db").owner() == "root", "the Go etcd's data is not root's")
         before = connect().call("cluster/member/list")
+        run("bash", "-c", commands_of("deploy/kubeadm.md", "preflight"), folder=os.environ["PROGRAMS_DIR"])
         use(ours)
         cluster.await_writes()
         check(not cluster.writer.lost(connect()), "acknowledged writes are lost")
