@@ -1,10 +1,18 @@
 """The procedures of the manual for Kubernetes and Compose. The folders of their tests have a link to this file."""
 
+import re
 import runpy
 import shlex
 from pathlib import Path
 
 OUTPUTS = runpy.run_path(str(Path(__file__).resolve().parents[1] / "manual/outputs"))
+
+
+def commands_of(page, word):
+    """The first block of a page that has this word."""
+    text = (Path(__file__).resolve().parents[2] / "docs" / page).read_text()
+    blocks = re.findall(r"(?ms)^ *```sh [^\n]*\n(.*?)^ *```", text)
+    return next(block for block in blocks if word in block)
 
 
 def mismatch(section, run):

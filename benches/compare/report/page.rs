@@ -248,7 +248,8 @@ const REGISTRY: &str = "registry of 3,000 clients";
 const MOVING: &[Table] = &[(
     "restart or migration",
     &[
-        ("move of three", Figure::Gap, "three members in turn: pause of writes, ms"),
+        ("move of three members", Figure::Gap, "three members, 100 MB: longest pause, ms"),
+        ("move of three large", Figure::Gap, "three members, 2 GB: longest pause, ms"),
         ("move of one", Figure::Duration, "one member: time, s"),
         ("move of one", Figure::Peak, "one member: peak memory, MB"),
     ],

@@ -143,7 +143,7 @@ const TARGETS: &[(&str, Option<usize>, Figure, Bound)] = &[
     ("registry of", None, Figure::ClientFailures, Max(0.0)),
     ("registry of", None, Figure::Peak, MaxRatio(0.5)),
     ("registry of", None, Figure::CpuTime, MaxRatio(0.35)),
-    ("move of three members", None, Figure::Gap, Max(3_000.0)),
+    ("move of three members", None, Figure::Gap, Max(10_000.0)),
     ("move of one member", None, Figure::Duration, Max(20.0)),
     ("move of one member", None, Figure::Peak, Max(500.0)),
     ("", None, Figure::CompactionGap, Max(50.0)),

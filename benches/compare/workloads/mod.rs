@@ -225,6 +225,10 @@ pub(crate) struct Workload {
 }
 
 impl Workload {
+    fn needs_go(&self) -> bool {
+        self.kind.needs_go() || matches!(self.kind, Kind::Move(_)) && self.layout == Layout::Three
+    }
+
     /// By default a workload runs on one member, against the rivals, in every round.
     fn new(name: &str, in_flight: usize, connections: usize, kind: Kind) -> Self {
         Self {

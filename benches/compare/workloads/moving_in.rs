@@ -1,31 +1,19 @@
 //! Workloads: members of a reference are stopped, and a program is started with the same flags on
 //! their directories. For the reference that is a restart, for ours a conversion.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
-
 use fastrand::Rng;
 use rustix::process::Signal;
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
 
 use crate::Error;
-use crate::client::calls::PUT;
 use crate::client::keys;
-use crate::client::wire::{Target, Wire};
 use crate::figures::{Figure, Outcome, Sample};
 use crate::identity::Identity;
 use crate::options::Options;
 use crate::program::Program;
 use crate::server::Server;
+use crate::workloads::fleet::Part;
 
 const VALUE_BYTES: usize = 4_000;
-/// After this long the writer tries the next member.
-const PUT_TIMEOUT: Duration = Duration::from_millis(250);
-const PUT_INTERVAL: Duration = Duration::from_millis(5);
-/// Puts that must be acknowledged before the next member is stopped.
-const PUTS_BETWEEN: u64 = 20;
 /// What a member of ours logs while the others run the Go etcd.
 const WAITING: &str = "waiting for a majority";
 
@@ -53,36 +41,33 @@ async fn one(count: u64, server: &mut Server, identity: &Identity) -> Result<Sam
     Ok(Sample::from([(Figure::Duration, took.as_secs_f64()), (Figure::Peak, peak as f64 / 1e6)]))
 }
 
-/// The longest gap between two acknowledged puts while three members are exchanged in turn.
+/// The longest gap between two acknowledged puts of etcd's Go client, which has the addresses of all
+/// three members, while each is stopped and started as `systemctl restart` does it.
 async fn three(
     count: u64,
     server: &mut Server,
     identity: &Identity,
     options: &Options,
 ) -> Result<Sample, Error> {
-    let targets = server.connect(identity, 3).await?.into_iter().map(|wire| wire.target).collect();
-    let writer =
-        Arc::new(Writer { targets, next: count.into(), is_stopped: AtomicBool::new(false) });
-    let mut writing = JoinSet::from_iter([Arc::clone(&writer).run()]);
-    let mut starting = Vec::new();
+    let flags = ["--load=rollout".to_owned(), format!("--timeout={}s", options.timeout.as_secs())];
+    let mut writer = Part::start(&flags, server, identity, options)?;
+    let mut longest_gap = || writer.send("report").and_then(|()| writer.report::<f64>());
+    longest_gap()?;
+    let mut waiting = None;
     for member in 0..3 {
-        writer.advance(options.timeout).await?;
         server.end(member, Signal::TERM)?;
         let started = server.begin_again(member)?;
         if member == 0 && server.is_ours() {
-            starting.push((member, started.logged(WAITING)?));
+            waiting = Some(started.logged(WAITING)?);
             continue;
         }
-        starting.push((member, started));
-        for (member, started) in starting.drain(..) {
-            server.admit(member, started)?;
-        }
+        server.admit(member, started)?;
+        waiting.take().map_or(Ok(()), |first| server.admit(0, first))?;
     }
-    writer.advance(options.timeout).await?;
-    writer.is_stopped.store(true, Ordering::Relaxed);
-    let gap = writing.join_next().await.ok_or("no writer")??;
-    check(writer.next.load(Ordering::Relaxed), server, identity).await?;
-    Ok(Sample::from([(Figure::Gap, gap.as_secs_f64() * 1e3)]))
+    let gap = longest_gap()?;
+    writer.finish()?;
+    check(count, server, identity).await?;
+    Ok(Sample::from([(Figure::Gap, gap * 1e3)]))
 }
 
 /// Returns the number of keys.
@@ -103,54 +88,4 @@ async fn check(count: u64, server: &Server, identity: &Identity) -> Result<(), E
         }
     }
     Ok(())
-}
-
-/// A client that puts one new key after the other, each until it is acknowledged.
-struct Writer {
-    targets: Vec<Target>,
-    /// The number of the first key that is not acknowledged.
-    next: AtomicU64,
-    is_stopped: AtomicBool,
-}
-
-impl Writer {
-    /// Returns the longest gap between two acknowledgements.
-    async fn run(self: Arc<Self>) -> Duration {
-        let mut last = Instant::now();
-        let mut longest = Duration::ZERO;
-        for target in self.targets.iter().cycle() {
-            if let Ok(Ok(wire)) = timeout(PUT_TIMEOUT, target.clone().connect()).await {
-                while self.put(&wire).await {
-                    longest = longest.max(last.elapsed());
-                    last = Instant::now();
-                    if self.is_stopped.load(Ordering::Relaxed) {
-                        return longest;
-                    }
-                    sleep(PUT_INTERVAL).await;
-                }
-            }
-            sleep(PUT_INTERVAL).await;
-        }
-        longest
-    }
-
-    async fn put(&self, wire: &Wire) -> bool {
-        let number = self.next.load(Ordering::Relaxed);
-        let put = keys::put(number, &mut Rng::with_seed(number));
-        let is_acknowledged = matches!(timeout(PUT_TIMEOUT, wire.call(PUT, &put)).await, Ok(Ok(_)));
-        self.next.fetch_add(is_acknowledged.into(), Ordering::Relaxed);
-        is_acknowledged
-    }
-
-    async fn advance(&self, limit: Duration) -> Result<(), Error> {
-        let wanted = self.next.load(Ordering::Relaxed) + PUTS_BETWEEN;
-        let start = Instant::now();
-        while self.next.load(Ordering::Relaxed) < wanted {
-            if start.elapsed() > limit {
-                return Err(format!("the writes did not go on within {limit:?}").into());
-            }
-            sleep(PUT_INTERVAL).await;
-        }
-        Ok(())
-    }
 }

@@ -78,7 +78,7 @@ pub(crate) fn workloads(options: &Options) -> Vec<Workload> {
     plan.extend(fleets(options));
     plan.extend(moves(options));
     // `go-fleet` counts connections by handshakes, so it needs TLS.
-    plan.retain(|workload| !workload.kind.needs_go() || (options.fleet.is_some() && options.tls));
+    plan.retain(|workload| !workload.needs_go() || (options.fleet.is_some() && options.tls));
     plan
 }
 
@@ -243,6 +243,7 @@ fn moves(options: &Options) -> Vec<Workload> {
     let megabytes = options.scale.moved_megabytes;
     vec![
         moving("three members", Layout::Three, megabytes.min(MOVED_MEGABYTES)),
+        Workload { once: true, ..moving("three large members", Layout::Three, 2 * megabytes) },
         moving("one member", Layout::One, megabytes),
     ]
 }

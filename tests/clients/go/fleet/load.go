@@ -34,7 +34,7 @@ func runLoad(urls []string, config *tls.Config) error {
 	loads := map[string]func([]string, *tls.Config) (load, error){"puts": newPuts, "reads": newReads, "mutex": newContest}
 	prepare, known := loads[*loadName]
 	if !known {
-		return fmt.Errorf("--load is %q, and must be puts, reads or mutex", *loadName)
+		return fmt.Errorf("--load is %q, and must be puts, reads, mutex or rollout", *loadName)
 	}
 	l, err := prepare(urls, config)
 	if err != nil {

@@ -9,7 +9,7 @@
 //	restarted  one member was restarted: wait until the fleet has recovered
 //	burst N    a controller creates N more watches, receives an event on each, and cancels them
 //
-// With --load it runs one of the benchmark's loads in place of the registry; see load.go.
+// With --load it runs one of the benchmark's loads in place of the registry; see load.go and rollout.go.
 package main
 
 import (
@@ -35,7 +35,7 @@ var (
 	ttl         = flag.Int64("ttl", 10, "TTL of the leases in seconds")
 	timeout     = flag.Duration("timeout", time.Minute, "limit of each wait; what is then outstanding is lost")
 
-	loadName   = flag.String("load", "", "puts, reads or mutex")
+	loadName   = flag.String("load", "", "puts, reads, mutex or rollout")
 	workers    = flag.Int("workers", 16, "requests in flight, or sessions")
 	steps      = flag.Int("steps", 100, "operations that each worker makes at least")
 	duration   = flag.Duration("duration", 0, "time for which each worker continues at least")
@@ -65,6 +65,9 @@ func run() error {
 	config, err := files.ClientConfig()
 	if err != nil {
 		return err
+	}
+	if *loadName == "rollout" {
+		return writeThroughRollout(strings.Split(*endpoints, ","), config)
 	}
 	if *loadName != "" {
 		return runLoad(strings.Split(*endpoints, ","), config)
