@@ -15,11 +15,10 @@ def new_debian_host(lab: Lab, number: int) -> None:
     host = lab.new_host(number)
     host.nspawn_options = [f"--bind-ro={os.environ['DEBIAN_ETCD_DIR']}:/srv/theirs"]
     power_on(host)
-    host.run("dpkg --install /srv/theirs/*.deb && systemctl stop etcd && rm -r /var/lib/etcd/default")
-    host.run("mkdir -p /etc/etcd")
+    host.run("dpkg --install /srv/theirs/*.deb && mkdir -p /etc/etcd")
     copy(host.path("/etc/etcd/ssl"), CLIENT)
     host.append("/etc/default/etcd", *old_settings(host, "TRUSTED_CA"), "ETCD_CLIENT_CERT_AUTH=true")
-    host.run("chown -R etcd: /etc/etcd/ssl && systemctl start --no-block etcd")
+    host.run("chown -R etcd: /etc/etcd/ssl && systemctl enable etcd && systemctl start --no-block etcd")
 
 
 def processes(lab: Lab) -> list[str]:

@@ -1,7 +1,7 @@
 ---
 - name: Wait until this member serves
   ansible.builtin.command: etcdctl member list --write-out=json
-  environment: "{{ etcd_client_environment }}"
+  environment: "{{ _etcd_environment }}"
   register: _etcd_listed
   until: _etcd_listed.rc == 0
   retries: "{{ etcd_timeout | int // 5 + 1 }}"
@@ -11,7 +11,7 @@
 # Doctor's exit code would also count the versions and settings that differ during an update.
 - name: Wait until all voting members work
   ansible.builtin.command: etcdctl doctor --write-out=json
-  environment: "{{ etcd_client_environment }}"
+  environment: "{{ _etcd_environment }}"
   register: _etcd_doctor
   vars:
     _etcd_voters: "{{ (_etcd_listed.stdout | from_json).members | map(attribute='isLearner', default=false) | reject | list }}"

@@ -13,6 +13,15 @@
   changed_when: false
   failed_when: false
 
+- name: Find the client URLs of a migrated member, which may not listen on localhost
+  ansible.builtin.shell:
+    cmd: set -o pipefail && etcd config show | awk '$1 == "advertise-client-urls" { print $2 }'
+    executable: /bin/bash
+  register: _etcd_urls
+  check_mode: false
+  changed_when: false
+  when: _etcd_is_migrated
+
 - name: Start a migrated member
   ansible.builtin.systemd_service:
     name: etcd.service

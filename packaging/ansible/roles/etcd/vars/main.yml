@@ -7,6 +7,10 @@ _etcd_package_name: "etcd{{ '' if etcd_version in ['', 'latest'] else ('=' if _e
 _etcd_newer_state: "{{ 'latest' if etcd_version in ['', 'latest'] else 'present' }}"
 _etcd_is_go: "{{ _etcd_is_member and _etcd_installed.rc == 0 and 'etcd in Rust' not in _etcd_installed.stdout }}"
 _etcd_is_migrated: "{{ _etcd_old_unit.rc == 0 }}"
+# /tmp may forbid programs.
+_etcd_download: /var/cache/etcd-preflight
+_etcd_environment: >-
+  {{ ({'ETCDCTL_ENDPOINTS': _etcd_urls.stdout} if _etcd_is_migrated else {}) | combine(etcd_client_environment) }}
 _etcd_key_file: "{{ '/etc/apt/keyrings' if _etcd_has_apt else '/etc/pki/rpm-gpg' }}/etcd.asc"
 
 _etcd_setting_words:
