@@ -161,10 +161,11 @@ impl OldCluster {
         self.ctl(0, &format!("snapshot save {file}"));
         self.kill_all();
         let all = self.cluster.entries(self.all());
+        let tool = if self.minor() < 6 { "etcdctl" } else { "etcdutl" };
         for (number, member) in self.cluster.members.iter().enumerate() {
             fs::remove_dir_all(member.data()).unwrap();
             let line = format!(
-                "etcdctl snapshot restore {file} --data-dir=data --name=m{number} --initial-cluster={all} \
+                "{tool} snapshot restore {file} --data-dir=data --name=m{number} --initial-cluster={all} \
                  --initial-cluster-token=test-cluster --initial-advertise-peer-urls={}",
                 member.peer_url()
             );
