@@ -91,7 +91,7 @@ def start_go_member(lab: Lab, number: int) -> None:
     mounts = {"/root/go-etcd": go_etcd, "/root/etcd": PROGRAMS / "etcd", "/root/etcdutl": PROGRAMS / "etcdutl"}
     host.nspawn_options = [f"--bind-ro={source}:{inside}" for inside, source in mounts.items()]
     power_on(host)
-    copy(host.path("/etc/ssl/etcd"), CLIENT)
+    copy(host.path("/etc/etcd-ssl"), CLIENT)
     files = {"TRUSTED_CA": "ca.crt", "CERT": "writer.crt", "KEY": "writer.key"}
     settings = [
         f"NAME={host.name}",
@@ -100,7 +100,7 @@ def start_go_member(lab: Lab, number: int) -> None:
         *(f"{use}_PEER_URLS={peer_url(host)}" for use in ("LISTEN", "INITIAL_ADVERTISE")),
         "INITIAL_CLUSTER=" + ",".join(f"{known.name}={peer_url(known)}" for known in lab.machines.values()),
         f"INITIAL_CLUSTER_STATE={'new' if number == 1 else 'existing'}",
-        *(f"{side}{part}_FILE=/etc/ssl/etcd/{file}" for side in ("", "PEER_") for part, file in files.items()),
+        *(f"{side}{part}_FILE=/etc/etcd-ssl/{file}" for side in ("", "PEER_") for part, file in files.items()),
         *(f"{side}CLIENT_CERT_AUTH=true" for side in ("", "PEER_")),
     ]
     host.write("/etc/etcd.env", "".join(f"ETCD_{setting}\n" for setting in settings))
