@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use etcd_command::go_flags::{Output, USAGE_EXIT_CODE};
 use etcd_command::guard::GuardError;
 use etcd_config::Exit;
-use etcd_installation::CertTask;
+use etcd_installation::{CertTask, RotationStep};
 use etcd_pki::certs::CertError;
 
 #[derive(Debug)]
@@ -26,7 +26,7 @@ pub(crate) enum CommandError {
 impl From<CertError> for CommandError {
     fn from(error: CertError) -> Self {
         let task = match error {
-            CertError::Ended { .. } => CertTask::ReplaceExpiredCas,
+            CertError::Ended { .. } => CertTask::RotateCas(RotationStep::Start),
             CertError::ShutOut { .. } => CertTask::RenewNow { name: "NAME" },
             _ => return Self::Failed(error.to_string()),
         };

@@ -18,6 +18,14 @@ pub enum CertTask<'a> {
     Join {
         token: &'a str,
     },
+    /// Join under a new name, without what the machine has.
+    JoinAnew {
+        now: bool,
+    },
+    /// Replace an application's certificate. `owner` is a user's name or ID.
+    JoinAsApplication {
+        owner: &'a str,
+    },
     Rejoin {
         force: bool,
     },
@@ -29,7 +37,9 @@ pub enum CertTask<'a> {
         can_issue: bool,
         standby: bool,
     },
-    CreateClientToken,
+    CreateClientToken {
+        name: &'a str,
+    },
     ListTokens,
     Serve,
     Issue {
@@ -42,7 +52,9 @@ pub enum CertTask<'a> {
         file: &'a str,
     },
     Renew,
-    RenewAtNewIssuer,
+    RenewAtNewIssuer {
+        applications: bool,
+    },
     /// Renew a certificate that is not due.
     RenewNow {
         name: &'a str,
@@ -63,7 +75,8 @@ pub enum CertTask<'a> {
     RecoverCas,
     /// Restore the member whose configuration file `etcd init` writes beside the directory.
     RecoverBackup,
-    ReplaceExpiredCas,
+    /// Make new CAs at once, which locks all clients out.
+    ReplaceCas,
     RotateCas(RotationStep),
 }
 
@@ -100,6 +113,10 @@ impl CertTask<'_> {
             Self::InitAtAddress => "init --name NAME --address ADDRESS",
             Self::SetAddress => "init --address ADDRESS --now",
             Self::Join { token } => &format!("join {token}"),
+            Self::JoinAnew { now } => &format!("join TOKEN --force{}", switch(" --now", now)),
+            Self::JoinAsApplication { owner } => {
+                &format!("join TOKEN --owner {}", shell_word(owner))
+            }
             Self::Rejoin { force } => &format!("rejoin TOKEN{}", switch(" --force", force)),
             Self::Leave { member } => &format!("leave {}", shell_word(member)),
             Self::CreateMemberToken { name, can_issue, standby } => &format!(
@@ -108,7 +125,9 @@ impl CertTask<'_> {
                 switch(" --can-issue", can_issue),
                 switch(" --standby", standby)
             ),
-            Self::CreateClientToken => "cert token create --role client --name NAME",
+            Self::CreateClientToken { name } => {
+                &format!("cert token create --role client --name {}", shell_word(name))
+            }
             Self::ListTokens => "cert token list",
             Self::Serve => "cert serve",
             Self::Issue { kind, name, force } => {
@@ -116,7 +135,10 @@ impl CertTask<'_> {
             }
             Self::Sign { kind, file } => &format!("cert sign {kind} {}", shell_word(file)),
             Self::Renew => "cert renew",
-            Self::RenewAtNewIssuer => "cert renew --issuer URL-OF-THIS-ISSUER",
+            Self::RenewAtNewIssuer { applications } => &format!(
+                "cert renew{} --issuer URL-OF-THIS-ISSUER",
+                switch(" --applications", applications)
+            ),
             Self::RenewNow { name } => &format!("cert renew {} --force", shell_word(name)),
             Self::AddHosts { name, hosts } => {
                 &format!("cert renew {} --san {}", shell_word(name), shell_word(hosts))
@@ -127,7 +149,7 @@ impl CertTask<'_> {
             Self::Status => "cert status",
             Self::RecoverCas => "cert recover ROOT-KEY",
             Self::RecoverBackup => "recover BACKUP",
-            Self::ReplaceExpiredCas => "cert rotate-ca start --force",
+            Self::ReplaceCas => "cert init --force --accept-loss access",
             Self::RotateCas(RotationStep::Start) => "cert rotate-ca start",
             Self::RotateCas(RotationStep::Status) => "cert rotate-ca status",
             Self::RotateCas(RotationStep::Finish) => "cert rotate-ca finish",

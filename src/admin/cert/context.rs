@@ -12,6 +12,7 @@ use crate::machine::Machine;
 use crate::machine::settings::is_foreign;
 use crate::user_certificate;
 use etcd_base::args::Flag;
+use etcd_base::types::certificate::{GENERATION_DOMAIN, HOLDER_DOMAIN};
 use etcd_base::types::hash::sha256;
 use etcd_base::types::pki_files::DEFAULT_DIR;
 use etcd_base::types::shell::{shell_path, shell_word};
@@ -155,6 +156,13 @@ pub(crate) fn leaf_ttl(args: &Args, flag: &Flag<String>) -> Result<Duration, Com
 /// The host names and IP addresses of a `--san` flag, validated.
 pub(crate) fn sans(args: &Args, flag: &Flag<Vec<String>>) -> Result<Vec<String>, CommandError> {
     let names = args.list(flag);
+    let states_holder =
+        |name: &&String| [HOLDER_DOMAIN, GENERATION_DOMAIN].iter().any(|it| name.ends_with(it));
+    if let Some(name) = names.iter().find(states_holder) {
+        return Err(CommandError::Usage(format!(
+            "--san: {name:?} states the holder of another certificate; leave the name out"
+        )));
+    }
     let letter = |letter: char| letter.is_ascii_alphanumeric() || "-_.*".contains(letter);
     match names.iter().find(|name| name.parse::<IpAddr>().is_err() && !name.chars().all(letter)) {
         None => Ok(names),

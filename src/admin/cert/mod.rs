@@ -3,6 +3,7 @@
 mod checks;
 pub(crate) mod commands;
 pub(crate) mod context;
+pub mod copied_ca;
 mod handshake;
 
 use std::ffi::OsString;

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use etcd_installation::CertTask;
 use rustix::process::{Pid, Signal, getegid, geteuid, kill_process_group};
 use serde_json::json;
 
@@ -191,11 +192,15 @@ impl Registration {
             .args(force.then_some("--force"))
             .args(issuers.iter().map(|url| format!("--issuer={url}")));
         run(command.stdout(Stdio::null())).map_err(|why| {
+            let Application { name, pki_dir, uid, gid, .. } = &self.application;
             format!(
-                "the certificate renewal in {} has failed ({why}); if the application that used \
-                 the certificate no longer exists, delete this registration file to stop the \
-                 renewals",
-                self.application.pki_dir.display()
+                "the certificate renewal in {} has failed ({why}). If the certificate has expired or \
+                 was revoked, run `{}` on a machine that has the CA keys, and then `{}` on this \
+                 machine. If the application no longer exists, delete this registration file to \
+                 stop the renewals",
+                pki_dir.display(),
+                CertTask::CreateClientToken { name }.without_dir(),
+                CertTask::JoinAsApplication { owner: &format!("{uid}:{gid}") }.command(pki_dir)
             )
         })
     }

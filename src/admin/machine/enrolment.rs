@@ -131,7 +131,13 @@ impl<'a> Enrolment<'a> {
             enrolled => enrolled?,
         };
         let received = CertificateInfo::from_pem("the root", &enrolled.trust.root)?;
-        let is_known = |root: &CertificateInfo| received.iter().any(|one| one.spki == root.spki);
+        let chain =
+            CertificateInfo::from_pem("the new certificates", &enrolled.certificates.concat())?;
+        // A root that was replaced has cross-signed its successor.
+        let is_known = |root: &CertificateInfo| {
+            received.iter().any(|one| one.spki == root.spki)
+                || chain.iter().any(|one| one.is_signed_by(root))
+        };
         let leaves_ca = layout.root().exists() && !roots.iter().any(is_known);
         Ok(Self { token, layout, requests, owner, enrolled, leaves_ca })
     }
@@ -279,7 +285,9 @@ impl Root {
             Self::Missing
         } else if certificates_in(&layout.root()).iter().any(|it| sha256(&it.spki) == token.root) {
             Self::Same
-        } else if layout.issuer().is_file() && !layout.has_ca() {
+        } else if layout.issuer().is_file()
+            && (!layout.has_ca() || super::join::member_of_others(layout).is_some())
+        {
             Self::MaybeRotated
         } else {
             Self::Other

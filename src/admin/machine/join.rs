@@ -159,7 +159,7 @@ fn without_token(args: &Args, context: &Context) -> Result<Report, CommandError>
             Some(problem) => problem,
         },
     };
-    let create = CertTask::CreateClientToken.without_dir();
+    let create = CertTask::CreateClientToken { name: "NAME" }.without_dir();
     Err(CommandError::NeedsToken(format!("{problem}; pass a token, which `{create}` creates")))
 }
 

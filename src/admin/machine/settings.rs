@@ -254,6 +254,12 @@ fn listening(url: &Url, side: Side) -> Vec<Url> {
     }
 }
 
+/// Whether `etcd init` or `etcd join` has written the usual file for these certificates.
+pub(crate) fn is_written_beside(layout: &Layout) -> bool {
+    let text = read(&layout.dir().with_file_name("etcd.conf.yml")).ok().flatten();
+    text.is_some_and(|text| text.starts_with(MARK))
+}
+
 /// Fails if the path holds a file that `etcd cert` has not written to, unless `force` is set.
 pub(crate) fn check(path: &Path, force: bool) -> Result<(), CommandError> {
     match read(path)? {

@@ -61,7 +61,13 @@ pub fn start_trust_updates(
     }
     let pairs = pairs.into_iter().filter(|files| used.contains(files)).collect();
     let mut follower = Follower {
-        updater: TrustUpdater { layout, pairs, member: node.id().0, digests: HashMap::new() },
+        updater: TrustUpdater {
+            layout,
+            pairs,
+            member: node.id().0,
+            credentials: credentials.to_vec(),
+            digests: HashMap::new(),
+        },
         node: node.clone(),
         credentials: credentials.to_vec(),
         loaded_generation: None,

@@ -7,25 +7,29 @@ use std::collections::{BTreeSet, HashMap};
 use futures::future::join_all;
 use tokio::task::spawn_blocking;
 
+use etcd_base::types::hex::hex;
 use etcd_base::types::url::Url;
 use etcd_net::transport::Credentials;
 use etcd_pki::certs::{
-    CertError, Files, Layout, New, Owner, RevocationList, ServerNames, Side, certificates_in,
+    Cas, CertError, Files, Layout, New, Owner, RevocationList, ServerNames, Side, certificates_in,
     lock_dir, write_all,
 };
 use etcd_pki::issuer::{
-    IssuerAddress, IssuerError, MAX_STORED, Trust, follow, parse_issuers, report_text,
+    IssuerAddress, IssuerError, MAX_OLD_CLIENTS, MAX_STORED, Trust, follow, parse_issuers,
+    report_text,
 };
 use etcd_proto::enrol::{FollowAnswer, FollowRequest};
 
 /// The certificates and member ID with which a machine polls its issuers for new CAs and CRLs.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct TrustUpdater {
     /// The directory with the trusted CA files.
     pub(super) layout: Layout,
     /// The machine's certificates; the key of the first signs its reports to the issuers.
     pub(super) pairs: Vec<Files>,
     pub(super) member: u64,
+    /// Those of the member's listeners.
+    pub(super) credentials: Vec<Credentials>,
     /// The digest of the CRLs last received from each issuer.
     pub(super) digests: HashMap<Url, u64>,
 }
@@ -40,7 +44,13 @@ pub struct Poll {
 impl TrustUpdater {
     /// An updater that reports nothing to the issuers.
     pub fn anonymous(layout: &Layout) -> Self {
-        Self { layout: layout.clone(), pairs: Vec::new(), member: 0, digests: HashMap::new() }
+        Self {
+            layout: layout.clone(),
+            pairs: Vec::new(),
+            member: 0,
+            credentials: Vec::new(),
+            digests: HashMap::new(),
+        }
     }
 
     /// What else this member's machine has, so that it can be named when the machine is lost.
@@ -56,6 +66,27 @@ impl TrustUpdater {
             all.map(|info| info.serial).take(MAX_STORED).collect()
         });
         read.await.unwrap_or_default()
+    }
+
+    /// Who would be cut off if the CAs that do not sign were dropped. Members, issuers and the tools that
+    /// use `admin` connect again with their new certificates.
+    async fn old_clients(&self) -> Vec<String> {
+        let layout = self.layout.clone();
+        let credentials = self.credentials.clone();
+        let listed = spawn_blocking(move || {
+            let Cas::Except(old) = layout.current_cas() else { return Vec::new() };
+            let connected =
+                credentials.iter().filter(|_| !old.is_empty()).flat_map(Credentials::connected);
+            let of_old = connected.filter(|(_, info)| {
+                !info.belongs_to_member() && old.iter().any(|ca| info.names_issuer(ca))
+            });
+            let described = of_old.map(|(remote, info)| {
+                let host = remote.rsplit_once(':').map_or(&*remote, |(host, _)| host);
+                format!("{:?} at {host}, with certificate {}", info.name(), hex(&info.serial))
+            });
+            described.collect::<BTreeSet<_>>().into_iter().take(MAX_OLD_CLIENTS).collect()
+        });
+        listed.await.unwrap_or_default()
     }
 
     /// Tells every issuer that version `generation` of the trust bundle is loaded. Fails only if a
@@ -76,6 +107,7 @@ impl TrustUpdater {
             signature: signature.unwrap_or_default().into(),
             revocations_digest: 0,
             stored_serials: self.stored_serials().await.into_iter().map(Into::into).collect(),
+            old_clients: self.old_clients().await,
         };
         let calls = address.issuers.iter().map(|url| {
             let revocations_digest = self.digests.get(url).copied().unwrap_or_default();

@@ -15,11 +15,13 @@ use tokio_rustls::server::TlsStream;
 use super::identity::Identity;
 use super::socket::stream::{Prefixed, Stream};
 use super::tls::certificate_errors;
+use super::tls::chain::Purpose;
 use super::tls::credentials::Credentials;
+use super::tls::distrust::Accepted;
 use super::tls::peer_address;
 use super::tls::server_name::{RewrittenHello, with_hello};
 use super::tls::verify;
-use etcd_base::types::certificate::{CertificateInfo, serials};
+use etcd_base::types::certificate::CertificateInfo;
 use etcd_base::types::clock::rfc3339;
 use etcd_base::types::hex::hex;
 
@@ -41,8 +43,8 @@ pub(super) struct Ready {
     pub(super) stream: Prefixed<Stream>,
     pub(super) protocol: Protocol,
     pub(super) identity: Identity,
-    /// The serial numbers of the client's certificate chain, watched for revocation.
-    pub(super) serials: Vec<Vec<u8>>,
+    /// The client's certificates, and when the handshake began.
+    pub(super) accepted: Option<(Accepted, std::time::Instant)>,
     /// The name of the negotiated key exchange group; `None` without TLS.
     pub(super) group: Option<&'static str>,
 }
@@ -121,7 +123,7 @@ pub(super) async fn negotiate(
         _ => {
             let protocol = by_first_bytes(&stream);
             let identity = Identity { certificate: None, remote, tls: false };
-            Ok(Ready { stream, protocol, identity, serials: Vec::new(), group: None })
+            Ok(Ready { stream, protocol, identity, accepted: None, group: None })
         }
     }
 }
@@ -150,6 +152,7 @@ async fn encrypt(
     credentials: &Credentials,
 ) -> Result<Ready, Rejected> {
     credentials.refresh();
+    let begun = std::time::Instant::now();
     let configs =
         credentials.server_configs().map_err(|e| Rejected::new("no_certificate", e.to_string()))?;
     let (stream, rewritten) = RewrittenHello::of(stream).await.map_err(|error| failed(&error))?;
@@ -183,7 +186,8 @@ async fn encrypt(
         })?;
     }
     let identity = Identity { certificate, remote, tls: true };
-    let serials = tls.get_ref().1.peer_certificates().map(serials).unwrap_or_default();
+    let accepted =
+        Accepted::of(tls.get_ref().1.peer_certificates(), Purpose::Client).zip(Some(begun));
     let negotiated = tls.get_ref().1.alpn_protocol().map(<[u8]>::to_vec);
     let (least, by_alpn) = match negotiated.as_deref() {
         Some(b"h2") => (0, Some(Protocol::Http2)),
@@ -197,7 +201,7 @@ async fn encrypt(
     let stream: Stream = Box::new(tls);
     let stream = Prefixed::sniff(stream, least, |_| false).await.map_err(|error| failed(&error))?;
     let protocol = by_alpn.unwrap_or_else(|| by_first_bytes(&stream));
-    Ok(Ready { stream, protocol, identity, serials, group: Some(group) })
+    Ok(Ready { stream, protocol, identity, accepted, group: Some(group) })
 }
 
 /// The client certificate of a resumed session, for which rustls does not call the verifier.

@@ -34,6 +34,7 @@ use super::socket::listener::Bound;
 use super::socket::stream::Stream;
 use super::tls::client_expiry::ExpiryGuard;
 use super::tls::credentials::Credentials;
+use super::tls::distrust::{Accepted, Distrust};
 use etcd_base::tasks::{ClientTime, FairShare, Stage, Stop, Supervisor};
 use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
 
@@ -244,15 +245,23 @@ impl<S> Shared<S> {
         (OpenGuard(open), end)
     }
 
-    /// Waits until a certificate of this connection is revoked, and returns its serial number.
-    async fn revoked(&self, serials: &[Vec<u8>]) -> String {
-        match &self.accepts.credentials {
-            Some(credentials) if !serials.is_empty() => credentials.until_revoked(serials).await,
-            _ => pending().await,
-        }
+    async fn distrusted(
+        &self,
+        accepted: Option<&(Accepted, Instant)>,
+        client: &Identity,
+    ) -> Distrust {
+        let Some((credentials, (accepted, begun))) =
+            self.accepts.credentials.as_ref().zip(accepted)
+        else {
+            return pending().await;
+        };
+        let _listed =
+            client.certificate.as_ref().map(|info| credentials.enter(&client.remote, info));
+        credentials.until_distrusted(accepted, *begun).await
     }
 
-    fn report_revoked(&self, remote: &str, serial: &str) {
+    fn report_distrust(&self, remote: &str, distrust: &Distrust) {
+        let serial = distrust.serial.as_str();
         let listener = self.serving.name;
         self.serving.metrics.revoked.with_label_values(&[listener]).inc();
         self.serving.metrics.events.emit(&super::CertificateEvent {
@@ -265,7 +274,12 @@ impl<S> Shared<S> {
             "remote-addr" = remote,
             listener,
             serial,
-            "closed a connection: its certificate was revoked"
+            "closed a connection: {}",
+            if distrust.is_revoked {
+                "its certificate was revoked"
+            } else {
+                "the CA of its certificate is no longer trusted"
+            }
         );
     }
 
@@ -389,8 +403,8 @@ where
         let deadline = tokio::select! {
             biased;
             // Check revocation first: it may have happened while we waited for the preface.
-            serial = self.revoked(&ready.serials) => {
-                self.report_revoked(remote, &serial);
+            distrust = self.distrusted(ready.accepted.as_ref(), &ready.identity) => {
+                self.report_distrust(remote, &distrust);
                 connection.close_revoked();
                 REVOKED_DRAIN
             }
@@ -427,8 +441,8 @@ where
         tokio::select! {
             biased;
             result = &mut upgradable => Ok(result?),
-            serial = self.revoked(&ready.serials) => {
-                self.report_revoked(&ready.identity.remote, &serial);
+            distrust = self.distrusted(ready.accepted.as_ref(), &ready.identity) => {
+                self.report_distrust(&ready.identity.remote, &distrust);
                 Ok(())
             }
             () = self.stop.stopped() => {

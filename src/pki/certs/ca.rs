@@ -255,7 +255,7 @@ mod tests {
         assert_eq!(info.not_after, ca.until().as_secs().cast_signed());
         let refused = issue(now + DAY).unwrap_err().to_string();
         assert!(
-            refused.contains("\"old\" has expired") && refused.contains("rotate-ca"),
+            refused.contains("\"old\" has expired") && refused.contains("replace the CAs"),
             "{refused}"
         );
     }

@@ -20,11 +20,11 @@ pub use crl_file::{RevocationList, Revoked};
 pub use issue::{Issued, Leaf, Purpose, Validity};
 pub use key::{Key, KeyType, Secret};
 pub use names::{full_name, host_name, own_names};
-pub(crate) use pki::condemned;
+pub(crate) use pki::renewal_marks;
 pub use pki::{
     ADMIN, Action, CaFile, Files, INSECURE, IssuedRecord, Layout, Lifetimes, MachineId, Phase, Pki,
-    Renewals, RevokedName, ServerNames, Side, Step, Trusted, check_name, make_dir, no_ca,
-    separate_cas, set_cas_aside, sibling,
+    RevokedName, ServerNames, Side, Step, Trusted, check_name, make_dir, no_ca, separate_cas,
+    set_cas_aside, sibling,
 };
 pub use pki::{PublicTrust, RootFit, RootKey, SavedTrust, Vouched};
 pub use request::Request;
@@ -62,8 +62,7 @@ pub enum CertError {
     #[error("{path} is missing on this machine, so nothing can be signed: {detail}")]
     NoCa { path: PathBuf, detail: String },
     #[error(
-        "the CA {name:?} has expired, so nothing that it signs would be valid; replace the CAs \
-         with `etcd cert rotate-ca`"
+        "the CA {name:?} has expired, so nothing that it signs would be valid; replace the CAs"
     )]
     Ended { name: String },
     #[error(

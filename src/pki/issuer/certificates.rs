@@ -8,7 +8,6 @@ use crate::certs::{
     CertError, Files, ISSUER_USER, Leaf, MachineId, Pki, Present, Purpose, Wanted, own_names, read,
     verdict,
 };
-use etcd_base::types::clock::unix_time;
 
 /// Validity of the issuer's certificates; they are renewed at two thirds of it.
 const LIFE: Duration = Duration::from_secs(86_400);
@@ -26,7 +25,7 @@ pub(super) struct Own {
 /// cluster.
 pub fn ensure_own(pki: &Pki) -> Result<(), CertError> {
     // Pass no extra SANs: the issuer adds its listen addresses when it starts.
-    match ensure(pki, &[], unix_time()) {
+    match ensure(pki, &[]) {
         // Ignore an expired CA: `rotate-ca` can still replace it, only without calling the cluster.
         Ok(_) | Err(CertError::Ended { .. }) => Ok(()),
         Err(error) => Err(error),
@@ -35,7 +34,7 @@ pub fn ensure_own(pki: &Pki) -> Result<(), CertError> {
 
 /// Creates or renews the issuer's server and client certificates as needed. `hosts` are extra SANs
 /// for tools such as curl; joining machines check only [`ISSUER_NAME`].
-pub(super) fn ensure(pki: &Pki, hosts: &[String], now: Duration) -> Result<Own, CertError> {
+pub(super) fn ensure(pki: &Pki, hosts: &[String]) -> Result<Own, CertError> {
     let pair = |purpose| pki.layout().issuer_pair(purpose);
     let own = Own { server: pair(Purpose::Server), client: pair(Purpose::Client) };
     let mut names = vec![ISSUER_NAME.to_owned()];
@@ -54,7 +53,7 @@ pub(super) fn ensure(pki: &Pki, hosts: &[String], now: Duration) -> Result<Own, 
         (&own.server, leaf(ISSUER_NAME, names, Purpose::Server)),
         (&own.client, leaf(ISSUER_USER, marks, Purpose::Client)),
     ] {
-        if !is_good(pki, files, &leaf, now)? {
+        if !is_good(pki, files, &leaf)? {
             pki.make_own(files, &leaf)?;
             tracing::info!(name = leaf.common_name, "issued the issuer's own certificate");
         }
@@ -62,8 +61,8 @@ pub(super) fn ensure(pki: &Pki, hosts: &[String], now: Duration) -> Result<Own, 
     Ok(own)
 }
 
-fn is_good(pki: &Pki, files: &Files, leaf: &Leaf, now: Duration) -> Result<bool, CertError> {
-    let now = now.as_secs().cast_signed();
+fn is_good(pki: &Pki, files: &Files, leaf: &Leaf) -> Result<bool, CertError> {
+    let now = pki.now().as_secs().cast_signed();
     let verdict = verdict(&Present::read(files), &Wanted::names_of(leaf), &pki.trust_state()?, now);
     // Its chain must have every trusted root, since callers pin any of them.
     let tail = pki.own_tail(leaf.purpose.side())?;

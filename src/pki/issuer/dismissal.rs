@@ -103,9 +103,9 @@ pub async fn dismiss(
     if let Some(target) = &target {
         revoked = issuers.revoke(target).await?.certificates;
         let holdings = locked(layout, Holdings::read).await?;
-        if holdings.has_lost_records() && !target.unrecorded.is_empty() {
+        if holdings.has_lost_records() && successor.is_none() {
             warnings.push(
-                "members and proxies before 0.18.0 still accept the certificates that the former \
+                "members and proxies before 0.24.0 still accept the certificates that the former \
                  CAs have signed for the removed machine; upgrade those members and proxies, or \
                  replace the CAs"
                     .to_owned(),

@@ -44,7 +44,7 @@ pub use issuer_file::IssuerAddress;
 pub use members::{Cluster, NotYet, initial_cluster};
 pub use preparation::{FirstToken, prepare_tokens};
 pub use records::{Record, Role, Tokens};
-pub use reports::Reports;
+pub use reports::{MAX_OLD_CLIENTS, Reports};
 pub use revocation::{AllIssuers, Target};
 pub use roll_call::RollCall;
 pub use server::{Issuer, IssuerOptions};

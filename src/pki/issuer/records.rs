@@ -6,12 +6,17 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::certs::{CertError, New, Pki, read, remove_file, write_all};
+use crate::certs::{
+    CertError, New, Pki, member_mark, read, read_json, remove_file, write_all, write_json,
+};
+use etcd_base::types::certificate::Scope;
 use etcd_base::types::hash::sha256;
 use etcd_base::types::hex::hex;
 
 /// How long the record of an expired token stays visible in `etcd cert token list`.
 const RETENTION_SECONDS: u64 = 7 * 86_400;
+/// The extension of the file with [`Tokens::number`].
+const NUMBER: &str = "number";
 
 /// Whether a join token admits a cluster member or a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,6 +100,12 @@ impl Record {
         hex(&sha256(secret)) == self.secret_sha256
     }
 
+    /// What a revocation of its name would cut off.
+    pub(super) fn scope(&self) -> Scope {
+        let mark = member_mark(&self.name);
+        if self.role == Role::Member { Scope::Machines(mark) } else { Scope::Clients(mark) }
+    }
+
     /// Refuses a call from another machine than the token's. It may block on DNS.
     pub(super) fn check_source(&self, remote: &str) -> Result<(), String> {
         let Some(host) = &self.address else { return Ok(()) };
@@ -162,6 +173,20 @@ impl Tokens {
         Ok(found)
     }
 
+    /// Stores a new token, and its number in a file of its own, which earlier releases ignore.
+    pub fn create(&self, pki: &Pki, record: &Record) -> Result<(), CertError> {
+        self.write(pki, record)?;
+        let Some(path) = self.path(&record.id) else { return Ok(()) };
+        let number = pki.next_number(&[record.scope()], None)?;
+        write_json(&path.with_extension(NUMBER), &number, pki.ca_owner())
+    }
+
+    /// The token's place in its scope. A later revocation thus covers the token, even if this issuer has
+    /// not heard of the revocation when the token is used.
+    pub(super) fn number(&self, id: &str) -> Result<Option<u64>, CertError> {
+        self.path(id).map_or(Ok(None), |path| read_json(&path.with_extension(NUMBER)))
+    }
+
     /// Writes a join token's record file atomically.
     pub fn write(&self, pki: &Pki, record: &Record) -> Result<(), CertError> {
         let Some(path) = self.path(&record.id) else { return Ok(()) };
@@ -174,6 +199,7 @@ impl Tokens {
     /// Deletes a join token's record; returns whether it existed.
     pub fn remove(&self, _pki: &Pki, id: &str) -> Result<bool, CertError> {
         let Some(path) = self.path(id) else { return Ok(false) };
+        remove_file(&path.with_extension(NUMBER))?;
         remove_file(&path)
     }
 

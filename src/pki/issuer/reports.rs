@@ -4,10 +4,12 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::certs::{CertError, New, Pki, read, write_all};
+use crate::certs::{CertError, New, Pki, read, read_json, write_all, write_json};
 
 /// The issuer does not store a member's unchanged trust report again within this time.
 const REWRITE_AFTER_SECONDS: u64 = 60;
+/// How many clients a member names in one report.
+pub const MAX_OLD_CLIENTS: usize = 20;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -57,6 +59,25 @@ impl Reports {
             }
         }
         Ok(found)
+    }
+
+    /// The clients that were connected to a member with a certificate of a CA that no longer signs.
+    pub fn old_clients(&self, member: u64) -> Result<Vec<String>, CertError> {
+        Ok(read_json(&self.path(member).with_extension("clients"))?.unwrap_or_default())
+    }
+
+    pub(super) fn keep_old_clients(
+        &self,
+        pki: &Pki,
+        member: u64,
+        clients: &[String],
+    ) -> Result<(), CertError> {
+        let clients = clients.get(..MAX_OLD_CLIENTS).unwrap_or(clients);
+        if self.old_clients(member).is_ok_and(|kept| kept == clients) {
+            return Ok(());
+        }
+        pki.make_own_dir(&self.dir)?;
+        write_json(&self.path(member).with_extension("clients"), &clients, pki.ca_owner())
     }
 
     /// Stores a member's trust report, unless it repeats a recent one.

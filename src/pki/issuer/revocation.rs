@@ -8,21 +8,13 @@ use futures::future::join_all;
 use super::sync::{Caller, Revoked, locked};
 use super::{IssuerError, OtherIssuers, Record, Role, Tokens, ensure_own};
 use crate::certs::{
-    CertError, CertificateInfo, IssuedRecord, Layout, Pki, Purpose, RevokedName, Side, Step,
-    condemned, member_mark,
+    CertError, CertificateInfo, Layout, Pki, Purpose, RevokedName, Side, Step, member_mark,
 };
+use etcd_base::types::certificate::{Scope, clients_of};
 use etcd_base::types::url::Url;
 
-/// How often the other issuers are called again while they keep reporting new certificates.
-const MAX_ROUNDS: usize = 10;
-
-/// Revokes the tokens and certificates of those `names` that are new here, except what `vouched`
-/// covers. Returns the number of tokens.
-pub(super) fn revoke_names(
-    pki: &Pki,
-    names: &[RevokedName],
-    vouched: &BTreeSet<String>,
-) -> Result<usize, CertError> {
+/// Applies those `names` that are new here. Returns the number of tokens that they end.
+pub(super) fn revoke_names(pki: &Pki, names: &[RevokedName]) -> Result<usize, CertError> {
     let new = pki.unknown_names(names)?;
     if new.is_empty() {
         return Ok(0);
@@ -30,42 +22,30 @@ pub(super) fn revoke_names(
     let tokens = Tokens::beside(&pki.layout().ca_dir());
     let mut covered = tokens.all()?;
     covered.retain(|token| {
-        let covers = |name: &RevokedName| {
-            name.mark == member_mark(&token.name)
-                && (token.role == Role::Member || !name.is_machine)
+        let mark = member_mark(&token.name);
+        let covers = |name: &RevokedName| match token.role {
+            Role::Member => name.mark == mark,
+            Role::Client => !name.is_machine && [&mark, &clients_of(&mark)].contains(&&name.mark),
         };
         !token.revoked && new.iter().any(covers)
     });
     for token in &covered {
         tokens.write(pki, &Record { revoked: true, ..token.clone() })?;
     }
-    pki.add_revoked_names(&new, vouched)?;
+    pki.add_revoked_names(&new)?;
     Ok(covered.len())
-}
-
-/// Revokes what either of two issuers has signed without knowing of the other's revoked names.
-/// The other one's `records` must not have been merged yet.
-pub(super) fn reconcile(
-    pki: &Pki,
-    theirs: &[RevokedName],
-    vouched: &BTreeSet<String>,
-    records: &[IssuedRecord],
-) -> Result<(), CertError> {
-    revoke_names(pki, theirs, vouched)?;
-    let mut unknown_there = pki.revoked_names()?;
-    unknown_there.retain(|name| !theirs.contains(name));
-    let records = records.iter().map(|record| Ok((record.parse()?, record.replaced.clone())));
-    let records = records.collect::<Result<Vec<_>, CertError>>()?;
-    pki.revoke_all(&condemned(&unknown_there, &records, &pki.vouched()?)).map(drop)
 }
 
 /// What is to be revoked.
 #[derive(Clone, Debug, Default)]
 pub struct Target {
     pub certificates: Vec<CertificateInfo>,
+    /// Whether the earlier and later renewals of `certificates` are revoked too.
+    pub has_renewals: bool,
+    pub scopes: Vec<Scope>,
+    /// By default all that the scopes have so far is revoked.
+    pub cutoff: Option<u64>,
     pub names: Vec<RevokedName>,
-    /// The marks of the holders that also lose what CAs without records have signed for them.
-    pub unrecorded: Vec<String>,
 }
 
 /// What was revoked.
@@ -78,11 +58,29 @@ pub struct Revocation {
 }
 
 impl Target {
+    /// The clients with this name.
+    pub fn clients(name: &str) -> Self {
+        let scopes = vec![Scope::Clients(member_mark(name))];
+        Self { scopes, names: vec![RevokedName::new(name)], ..Self::default() }
+    }
+
+    fn cutoff(&self, pki: &Pki) -> Result<u64, CertError> {
+        self.cutoff.map_or_else(|| pki.next_number(&self.scopes, None), Ok)
+    }
+
+    fn scope_entries(&self, cutoff: u64) -> BTreeSet<Vec<u8>> {
+        self.scopes.iter().map(|scope| scope.entry(cutoff)).collect()
+    }
+
     /// The certificates that it covers, as far as this issuer knows them, sorted by kind and age.
     pub fn covered(&self, pki: &Pki) -> Result<Vec<CertificateInfo>, CertError> {
-        let mut certificates = pki.held(|info| self.names.iter().any(|name| name.covers(info)))?;
-        certificates.retain(|info| !self.certificates.contains(info));
+        let entries = self.scope_entries(self.cutoff(pki)?);
+        let is_named = |info: &CertificateInfo| self.names.iter().any(|name| name.covers(info));
+        let mut certificates = pki.held(|info| info.is_among(&entries) || is_named(info))?;
         certificates.extend(self.certificates.iter().cloned());
+        if self.has_renewals {
+            certificates.extend(pki.renewals_of(&self.certificates, pki.issued()?)?);
+        }
         certificates.sort_by_cached_key(|info| {
             let rank = match Purpose::stated_in(info) {
                 Purpose::Peer => 0,
@@ -91,6 +89,7 @@ impl Target {
             };
             (rank, info.not_before, info.serial.clone())
         });
+        certificates.dedup();
         Ok(certificates)
     }
 
@@ -98,22 +97,29 @@ impl Target {
     pub(super) fn apply(&self, pki: &Pki) -> Result<(Revocation, Revoked), CertError> {
         let certificates = self.covered(pki)?;
         pki.check_room_for(&self.names, !certificates.is_empty())?;
-        let steps = pki.revoke_all(&certificates)?;
-        pki.revoke_unrecorded(&self.unrecorded)?;
+        let cutoff = self.cutoff(pki)?;
+        let of_scopes = self.scope_entries(cutoff);
+        let has_holders = self.has_renewals || !self.names.is_empty();
+        let outside = certificates.iter().filter(|it| has_holders && !it.is_among(&of_scopes));
+        let all = &of_scopes | &outside.map(CertificateInfo::holder_entry).collect();
+        let has_members = self.scopes.iter().any(|scope| !matches!(scope, Scope::Clients(_)))
+            || certificates.iter().any(|info| Purpose::stated_in(info) == Purpose::Peer);
+        let entries =
+            |side| if side == Side::Client || has_members { all.clone() } else { BTreeSet::new() };
+        let steps = pki.revoke_all(&certificates, entries)?;
         // A later revocation of the name then finds a certificate that was given as a file.
         for info in &self.certificates {
             pki.record_if_missing(info)?;
         }
-        let tokens = revoke_names(pki, &self.names, &BTreeSet::new())?;
+        let names =
+            Vec::from_iter(self.names.iter().map(|it| RevokedName { cutoff, ..it.clone() }));
+        let tokens = revoke_names(pki, &names)?;
         let serials = |side| {
-            pki.of_side(side, &certificates)
-                .map(|all| all.into_iter().map(|info| info.serial).collect())
+            let own = pki.of_side(side, &certificates)?.into_iter().map(|info| info.serial);
+            Ok::<_, CertError>(own.chain(entries(side)).collect())
         };
-        let revoked = Revoked {
-            clients: serials(Side::Client)?,
-            peers: serials(Side::Peer)?,
-            names: self.names.clone(),
-        };
+        let revoked =
+            Revoked { clients: serials(Side::Client)?, peers: serials(Side::Peer)?, names };
         Ok((Revocation { certificates, tokens, steps }, revoked))
     }
 }
@@ -165,37 +171,23 @@ impl AllIssuers {
         }
     }
 
-    /// Revokes here and notifies the others, until that brings no further certificate: an issuer
-    /// before 0.10.0 may renew one while it is revoked here.
+    /// Revokes here, and notifies the others.
     pub async fn revoke(&mut self, target: &Target) -> Result<Revocation, IssuerError> {
-        let mut total = Revocation::default();
-        for round in 0..MAX_ROUNDS {
-            let target = target.clone();
-            let (done, revoked) = locked(&self.layout, move |pki| target.apply(pki)).await?;
-            if round > 0 && done.certificates == total.certificates {
-                let retired = self.retired.clone();
-                locked(&self.layout, move |pki| OtherIssuers::update(pki, &[], &retired)).await?;
-                return Ok(total);
-            }
-            total.certificates = done.certificates;
-            total.tokens += done.tokens;
-            total.steps.extend(done.steps);
-            self.exchange(&revoked).await;
-        }
-        Err(IssuerError::Later(format!(
-            "{} certificates were revoked, but other issuers keep signing more; stop all \
-             issuers, start one, and repeat the command",
-            total.certificates.len()
-        )))
+        let target = target.clone();
+        let (done, revoked) = locked(&self.layout, move |pki| target.apply(pki)).await?;
+        self.exchange(&revoked).await;
+        let retired = self.retired.clone();
+        locked(&self.layout, move |pki| OtherIssuers::update(pki, &[], &retired)).await?;
+        Ok(done)
     }
 
     /// One warning for each issuer that has missed a revocation.
     pub fn warnings(&self) -> Vec<String> {
         let warning = |(url, error): &(Url, String)| {
             format!(
-                "the issuer at {url} is unreachable ({error}); certificates that it signed \
-                 recently are not revoked yet. Check `etcd cert list` when that issuer is back, \
-                 or replace the CAs if the issuer is lost"
+                "the issuer at {url} is unreachable ({error}). A revocation by name also covers what \
+                 that issuer has signed, and the issuer learns of the revocation when it is back. \
+                 If its machine may have been stolen, replace the CAs"
             )
         };
         self.unreached.iter().map(warning).collect()

@@ -89,8 +89,8 @@ impl Issuer {
             return Err(IssuerError::Plaintext(url.to_string()));
         }
         let IssuerOptions { layout, life, advertise, .. } = options.clone();
-        let signer = CsrSigner { layout, life, advertise };
-        let own = certificates::ensure(&signer.open()?, &options.hosts, unix_time())?;
+        let signer = CsrSigner { layout, life, advertise, clock: unix_time };
+        let own = certificates::ensure(&signer.open()?, &options.hosts)?;
         let metrics = Metrics::new(&Registry::new());
         let tls = Tls {
             cert_file: Some(own.server.certificate.clone()),
@@ -184,8 +184,7 @@ fn renew_own_certificates(
         while !stop.sleep(CERTIFICATE_CHECK_INTERVAL).await {
             let signer = signer.clone();
             let hosts = hosts.clone();
-            let renewed =
-                spawn_blocking(move || certificates::ensure(&signer.open()?, &hosts, unix_time()));
+            let renewed = spawn_blocking(move || certificates::ensure(&signer.open()?, &hosts));
             if let Ok(Err(error)) = renewed.await {
                 tracing::error!(%error, "the issuer cannot renew its own certificates");
             }

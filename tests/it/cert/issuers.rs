@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use etcd::certs::{Ca, Key, Layout, Leaf, Pki, Purpose, RevocationList, Side, Validity};
 use etcd::types::clock::unix_time;
+use etcd_base::types::certificate::is_identity_entry;
 
 use crate::cert::load::url;
 use crate::cert::machines::{Machine, assert_refused};
@@ -103,7 +104,8 @@ fn revocations_at_issuers_that_cannot_reach_each_other_are_merged() {
     });
     eventually("both revocations at its issuer", || {
         let text = std::fs::read(third.certs.home.path("pki-issuer/client.crl")).unwrap();
-        (RevocationList::from_pem("", &text).unwrap().revoked.len() == 2).then_some(())
+        let listed = RevocationList::from_pem("", &text).unwrap().serials();
+        (listed.iter().filter(|entry| !is_identity_entry(entry)).count() == 2).then_some(())
     });
     // The name of a member also covers the administrator's certificate that it got, and no other.
     first.ensure_put("k", "3");
@@ -219,10 +221,9 @@ fn the_root_key_is_enough_to_go_on_and_clients_keep_their_certificates() {
     second.etcd("cert revoke app").good();
     eventually("the predecessor's revocation", || (!third.admits(&old, "app")).then_some(()));
     let by_file = format!("cert revoke {}", stolen.path("clients/stolen.crt").display());
-    assert_refused(&second.etcd(&by_file), "cert revoke stolen");
+    second.etcd(&by_file).good();
     eventually("the revocation", || (!third.admits(&stolen, "stolen")).then_some(()));
     second.etcd("cert revoke stolen").good();
-    second.etcd(&by_file).good();
 }
 
 #[test]

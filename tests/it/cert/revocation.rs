@@ -89,7 +89,7 @@ fn the_watches_of_a_revoked_client_end_and_others_go_on() {
 }
 
 #[test]
-fn revocation_closes_connections_opened_before_a_ca_rotation() {
+fn a_rotation_names_and_closes_old_connections_and_a_revocation_the_new_ones() {
     let certs = CertDir::new();
     let addr = (address::reserve(), address::reserve());
     let member = enrol::found(&certs, addr);
@@ -118,10 +118,28 @@ fn revocation_closes_connections_opened_before_a_ca_rotation() {
         command.current_dir(&home).arg("cert").args(words).arg("--pki-dir=pki");
         CommandOutput::of(&command.output().unwrap())
     };
-    for verb in ["start", "finish"] {
-        certs.run(&["rotate-ca", verb, "--timeout=60s", "--endpoints", &url(addr.0)]).good();
-        cert(&["renew"]).good();
+    let rotate =
+        |verb, timeout| certs.run(&["rotate-ca", verb, timeout, "--endpoints", &url(addr.0)]);
+    rotate("start", "--timeout=60s").good();
+    let old = certs.home.path("old");
+    std::fs::create_dir(&old).unwrap();
+    for file in ["app.crt", "app.key"] {
+        std::fs::copy(home.join("pki/clients").join(file), old.join(file)).unwrap();
     }
+    let pair = ["crt", "key"].map(|end| old.join("app").with_extension(end).display().to_string());
+    let old_pair = ["--cert", &pair[0], "--key", &pair[1], "watch", "k"];
+    let mut thief = Process::start(&mut with(&[flags, &old_pair].concat()));
+    sees(&certs, &at, &thief, "stolen");
+    cert(&["renew"]).good();
+    watcher.kill();
+    let mut watcher = Process::start(&mut with(&[flags, &["watch", "k"]].concat()));
+    let finished = eventually("the end", || {
+        Some(rotate("finish", "--timeout=0s")).filter(|it| it.code == Some(0))
+    });
+    assert!(finished.stderr.contains("the client \"app\" at 127."), "{}", finished.stderr);
+    assert!(!thief.wait_end().success());
+    let dropped = "the CA of its certificate is no longer trusted";
+    eventually("the line", || member.output().into_iter().find(|line| line.contains(dropped)));
     sees(&certs, &at, &watcher, "between");
     certs.run(&["revoke", "app"]).good();
     assert!(!watcher.wait_end().success());

@@ -72,7 +72,11 @@ async fn cas_are_rotated_under_load_and_no_client_fails() {
     let late = cluster.rotate_with("finish", &["--timeout=0s"]);
     assert!(late.stderr.contains("of \"app\""), "{}", late.stderr);
     renew(&cluster.app);
-    let printed = cluster.rotate("finish").good().json();
+    // The client is restarted, so that it works with the new certificate.
+    load.end().await;
+    let load = Load::start(&app).await;
+    let finish = || Some(cluster.rotate_with("finish", &["--timeout=0s"]));
+    let printed = eventually("the end", || finish().filter(|it| it.code == Some(0))).json();
     assert_eq!((&printed["phase"], &printed["changed"]), (&"settled".into(), &true.into()));
     let again = cluster.rotate("finish").good().json();
     assert_eq!((&again["changed"], &again["generation"]), (&false.into(), &printed["generation"]));
@@ -302,4 +306,26 @@ fn an_aborted_rotation_restores_the_old_cas() {
     enrol::as_admin(&certs, addr.0, &["put", "k", "3"]).good();
     let nothing = rotate("abort", "0s").good();
     assert!(nothing.stdout.contains("No CA is being replaced"), "{}", nothing.stdout);
+}
+
+#[test]
+fn cas_that_another_machine_has_made_at_its_first_start_found_no_cluster() {
+    for has_client in [false, true] {
+        let certs = CertDir::ready();
+        if has_client {
+            certs.run(&["issue", "client", "app"]).good();
+        }
+        let root = certs.read("ca.crt");
+        let origin = Layout::of(&certs.path("")).ca_dir().join("origin.json");
+        std::fs::write(origin, r#"{"first-start": "another machine"}"#).unwrap();
+        let token = certs.run(&["token", "create", "--role=member", "--name=db2"]);
+        assert!(
+            token.code == Some(1) && token.stderr.contains("another machine"),
+            "{}",
+            token.stderr
+        );
+        let init = certs.run(&["init"]);
+        assert_eq!(init.code, Some(i32::from(has_client)), "{}", init.stderr);
+        assert_eq!(certs.read("ca.crt") == root, has_client);
+    }
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use crate::args::Args;
 use crate::cert::context::{self, Context, timestamp};
+use crate::cert::copied_ca;
 use crate::error::CommandError;
 use crate::flags::{FORCE, KEY_TYPE, SAN, TTL};
 use crate::handler::{command, perform};
@@ -187,6 +188,7 @@ pub(crate) fn sign(args: &Args, context: &Context) -> Result<Report, CommandErro
         .ok_or_else(|| CommandError::Failed(format!("{} does not exist", csr.display())))?;
     let request = Request::read(&csr.display().to_string(), &text)?;
     let pki = Pki::open(context::layout(args)?, context.now)?;
+    copied_ca::refuse(pki.layout())?;
     let out = match args.get(&OUT_FILE) {
         Some(out) => context::absolute(out)?,
         None => sibling(&csr, "crt"),
@@ -217,9 +219,9 @@ pub(crate) fn sign(args: &Args, context: &Context) -> Result<Report, CommandErro
     report.steps(&[Step { path: out.clone(), action, what }]);
     let info = context::certificates(&out)?;
     if let Some(info) = info.first() {
-        report.say(format!("\nvalid for {}", info.hosts.join(", ")));
+        report.say(format!("\nvalid for {}", info.real_hosts().join(", ")));
         report.say(format!("valid until {}", timestamp(info.not_after)));
-        report.set("names", info.hosts.clone().into());
+        report.set("names", info.real_hosts().into());
         report.set("serial", hex(&info.serial).into());
         report.set("not_after", info.not_after.into());
     }
@@ -271,7 +273,8 @@ fn is_already_signed(
 ) -> bool {
     let present = Present::from_pem(text, Some(request.public()));
     let Some(info) = &present.certificate else { return false };
-    let wanted = Wanted { removed_hosts: info.hosts.clone(), ..Wanted::names_of(leaf) };
+    let removed_hosts = info.real_hosts().into_iter().map(str::to_owned).collect();
+    let wanted = Wanted { removed_hosts, ..Wanted::names_of(leaf) };
     pki.purpose(info).is_ok_and(|found| found == Some(leaf.purpose))
         && pki
             .trust_state()

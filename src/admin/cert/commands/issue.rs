@@ -2,6 +2,7 @@
 
 use crate::args::Args;
 use crate::cert::context::{self, Context};
+use crate::cert::copied_ca;
 use crate::error::CommandError;
 use crate::flags::{FORCE, KEY_TYPE, SAN, TTL};
 use crate::handler::{command, perform};
@@ -68,6 +69,7 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         }
     };
     let mut pki = Pki::open(context::layout(args)?, context.now)?;
+    copied_ca::refuse(pki.layout())?;
     pki.set_key_type(args.key_type()?);
     let leaf = leaf(&pki, purpose, name, args)?;
     let issuer = issuer(&pki, purpose, args)?;
@@ -132,7 +134,7 @@ fn issuer(pki: &Pki, purpose: Purpose, args: &Args) -> Result<Option<IssuerAddre
         return Err(CommandError::Usage(format!(
             "--issuer is for servers and members; to renew a client's certificate automatically, \
              run `etcd join` on the client with a token from this command: {}",
-            CertTask::CreateClientToken.command(pki.layout().dir())
+            CertTask::CreateClientToken { name: "NAME" }.command(pki.layout().dir())
         )));
     }
     let issuers = context::issuers(given, String::new())?;
@@ -205,11 +207,12 @@ pub(crate) fn hosts(purpose: Purpose, name: &str, more: Vec<String>) -> Vec<Stri
 fn report_names(files: &Files, leaf: &Leaf, report: &mut Report) -> Result<(), CommandError> {
     let info = context::certificates(&files.certificate)?;
     let Some(info) = info.first() else { return Ok(()) };
-    report.set("names", info.hosts.clone().into());
+    let hosts = info.real_hosts();
+    report.set("names", hosts.clone().into());
     report.set("serial", hex(&info.serial).into());
     report.set("not_after", info.not_after.into());
-    if !info.hosts.is_empty() {
-        report.say(format!("\nvalid for {}", info.hosts.join(", ")));
+    if !hosts.is_empty() {
+        report.say(format!("\nvalid for {}", hosts.join(", ")));
     }
     report.say(format!("valid until {}", context::timestamp(info.not_after)));
     if info.common_name.is_empty() != leaf.common_name.is_empty() {

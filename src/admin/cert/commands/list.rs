@@ -11,9 +11,7 @@ use crate::handler::{command, perform};
 use crate::report::Report;
 use etcd_base::types::hex::hex;
 use etcd_command::Command;
-use etcd_pki::certs::{
-    CertError, CertificateInfo, Pki, Purpose, is_reserved, issuer_mark, member_mark,
-};
+use etcd_pki::certs::{CertError, CertificateInfo, Pki, Purpose, issuer_mark, member_mark};
 
 pub(crate) static COMMAND: Command = Command {
     description: "\
@@ -54,8 +52,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     for (info, purpose) in &valid {
         let serial = hex(&info.serial);
         let state = if renewed.contains(&serial) { "renewed" } else { "valid" };
-        let sans: Vec<&str> =
-            info.hosts.iter().map(String::as_str).filter(|host| !is_reserved(host)).collect();
+        let sans = info.real_hosts();
         let cells: [&str; 7] = [
             &serial,
             &holder(info),

@@ -142,7 +142,11 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         format!("give another member the CA keys too: {}", CertTask::ADD_ISSUER.command(dir)),
         format!(
             "on each client that renews its own certificate: {}",
-            CertTask::RenewAtNewIssuer.line_elsewhere(dir)
+            CertTask::RenewAtNewIssuer { applications: false }.line_elsewhere(dir)
+        ),
+        format!(
+            "on each machine with applications that have joined with --owner: {}",
+            CertTask::RenewAtNewIssuer { applications: true }.without_dir()
         ),
     ]);
     if shared_names.is_empty() {

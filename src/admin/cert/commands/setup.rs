@@ -3,6 +3,7 @@
 use crate::args::Args;
 use crate::cert::commands::{init, renew};
 use crate::cert::context::{self, Context};
+use crate::cert::copied_ca;
 use crate::error::CommandError;
 use crate::handler::{command, perform};
 use crate::machine;
@@ -11,8 +12,10 @@ use etcd_command::Command;
 use etcd_command::go_flags::parse;
 use etcd_config::Config;
 use etcd_installation::starts_server;
+use etcd_pki::certs::Lifetimes;
 use etcd_pki::certs::{CertError, Layout, Pki, Side, separate_cas};
 use etcd_pki::issuer::Addresses;
+use etcd_storage::datadir::may_hold_data;
 use etcd_storage::datadir::passed_crl_file;
 
 pub(crate) static COMMAND: Command = Command {
@@ -64,6 +67,13 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let layout = Layout::of(&dir);
     Addresses::of_member(&config).write(&layout)?;
     if config.pki_dir.as_ref() == Some(&dir) {
+        if copied_ca::is_copied(&layout) && !may_hold_data(&config.member.data_dir) {
+            let pki = Pki::open(layout.clone(), context.now)?;
+            if copied_ca::is_replaceable(&pki)? {
+                report.steps(&copied_ca::replace(&pki, Lifetimes::default())?);
+                report.say(copied_ca::REPLACED);
+            }
+        }
         let defaults = Args::from(parse(&init::COMMAND, &[]).map_err(CommandError::Usage)?);
         init::first_start::prepare(&config, &defaults, context, &mut report)?;
     }
@@ -72,6 +82,10 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         Some(Err(error)) if error.is_out_of_service() => report.warn(error.to_string()),
         Some(pki) => {
             let pki = pki?;
+            copied_ca::note(&pki)?;
+            if let Err(error) = copied_ca::refuse(pki.layout()) {
+                report.warn(error.message());
+            }
             merge_revocations(&pki, Some(&config))?;
             let mut steps = renew::renew_expired(&pki, &mut report);
             steps.extend(init::mark_as_member(&pki, &config)?);

@@ -14,6 +14,7 @@ use crate::handler::{command, perform};
 use crate::key_advice::chmod_command;
 use crate::report::Report;
 use etcd_base::args::flags;
+use etcd_base::types::certificate::is_identity_entry;
 use etcd_base::types::hex::hex;
 use etcd_cluster::renewal::TrustUpdater;
 use etcd_command::Command;
@@ -157,7 +158,8 @@ fn cells(row: &Row, context: &Context) -> [String; 8] {
         let left = left.unwrap_or_else(dash);
         return [file, role, dash(), dash(), dash(), ends, left, row.state.clone()];
     };
-    let sans = if info.hosts.is_empty() { "-".to_owned() } else { info.hosts.join(",") };
+    let hosts = info.real_hosts();
+    let sans = if hosts.is_empty() { "-".to_owned() } else { hosts.join(",") };
     [
         row.file.clone(),
         row.role.to_owned(),
@@ -330,7 +332,7 @@ fn of_directory(layout: &Layout, context: &Context) -> Result<Vec<Row>, CommandE
 
 fn of_list(file: String, list: &RevocationList, context: &Context) -> Row {
     let late = list.next_update.is_some_and(|next| next < context.seconds());
-    let count = list.revoked.len();
+    let count = list.revoked.iter().filter(|it| !is_identity_entry(&it.serial)).count();
     let (state, code) = if late {
         (format!("{count} revoked; the revocation list is overdue for an update"), WARN)
     } else {

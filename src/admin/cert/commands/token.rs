@@ -7,6 +7,7 @@ use zeroize::Zeroizing;
 
 use crate::args::Args;
 use crate::cert::context::{self, Context, short_duration, timestamp};
+use crate::cert::copied_ca;
 use crate::error::CommandError;
 use crate::handler::{command, perform};
 use crate::machine::Machine;
@@ -116,6 +117,7 @@ fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
         given => context::issuers(given, String::new())?,
     };
     pki.ca(Side::Client)?;
+    if role == Role::Member { copied_ca::adopt(&pki) } else { copied_ca::refuse(pki.layout()) }?;
     let root = context::pin(pki.layout())?;
     let id = hex(&random::<8>()?);
     let secret = Zeroizing::new(random::<32>()?.to_vec());
@@ -137,7 +139,7 @@ fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
     };
     let tokens = Tokens::beside(&pki.layout().ca_dir());
     tokens.sweep(&pki, context.now)?;
-    tokens.write(&pki, &record)?;
+    tokens.create(&pki, &record)?;
     let token = Token { issuers, root, id, secret, role, name, can_issue, standby, prepared: None };
     Ok(describe(&token, &record, &context::installation(pki.layout(), context)))
 }

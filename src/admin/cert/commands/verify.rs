@@ -245,7 +245,8 @@ fn serving(leaf: &CertificateInfo, name: &str, layout: &Layout, checks: &mut Che
             "replace the certificate with one from `etcd cert issue server`, or from your own CA",
         );
     }
-    let hosts = if leaf.hosts.is_empty() { "nothing".to_owned() } else { leaf.hosts.join(", ") };
+    let hosts = leaf.real_hosts();
+    let hosts = if hosts.is_empty() { "nothing".to_owned() } else { hosts.join(", ") };
     if leaf.is_for(name) {
         checks.pass("name", format!("{name} is among {hosts}"));
     } else {
@@ -428,8 +429,8 @@ fn use_of(leaf: &CertificateInfo, checks: &mut Checklist) {
     } else {
         checks.pass("purpose", may);
     }
-    let hosts = leaf.hosts.join(", ");
-    match (leaf.serves, leaf.hosts.is_empty()) {
+    let hosts = leaf.real_hosts().join(", ");
+    match (leaf.serves, hosts.is_empty()) {
         (true, true) => checks.fail(
             "name",
             "the certificate lists no host name and no address",

@@ -11,10 +11,12 @@ use super::sources::{Data, Source};
 use crate::args::Args;
 use crate::cert::commands::recover::{await_recovery, read_trusted, set_certificates_aside};
 use crate::cert::context::{self, Context};
+use crate::cert::copied_ca;
 use crate::error::CommandError;
 use crate::machine::policy::Adoption;
 use crate::machine::{Machine, master_key};
 use crate::report::Report;
+use etcd_base::types::certificate::is_identity_entry;
 use etcd_cluster::startup::awaited_recovery_file;
 use etcd_command::guard::{Harm, Plan};
 use etcd_config::policy::Item;
@@ -83,6 +85,7 @@ impl TrustPlan {
         args: &Args,
         context: &Context,
     ) -> Result<Self, CommandError> {
+        copied_ca::refuse(&machine.layout)?;
         let roots = certificates_in(&machine.layout.original_root());
         let root = roots.first().filter(|_| machine.layout.has_ca() && !machine.is_foreign);
         let saved = read_trusted(args)?;
@@ -229,7 +232,8 @@ impl Restoration {
             ));
         }
         if let Some(revoked) = revoked {
-            plan.change(format!("keep the revocations recorded in the backup: {}", revoked.len()));
+            let count = revoked.iter().filter(|it| !is_identity_entry(&it.serial)).count();
+            plan.change(format!("keep the revocations recorded in the backup: {count}"));
         }
         if !shared_names.is_empty() {
             plan.change(format!("keep the shared names {}", shared_names.join(", ")));
@@ -344,7 +348,11 @@ pub(super) fn advice(machine: &Machine) -> Vec<String> {
             "on each client that can no longer reach a certificate issuer to renew its \
              certificate:\n\
              {}",
-            CertTask::RenewAtNewIssuer.line_elsewhere(dir)
+            CertTask::RenewAtNewIssuer { applications: false }.line_elsewhere(dir)
+        ),
+        format!(
+            "or, for applications that have joined with --owner:\n{}",
+            CertTask::RenewAtNewIssuer { applications: true }.without_dir()
         ),
         format!(
             "if the lost disks may be accessible to someone else, replace the CAs:\n{}",

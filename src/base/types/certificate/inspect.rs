@@ -86,7 +86,7 @@ impl CertificateInfo {
         self.member_marks().next_back()
     }
 
-    pub(super) fn member_marks(&self) -> impl DoubleEndedIterator<Item = &String> {
+    pub fn member_marks(&self) -> impl DoubleEndedIterator<Item = &String> {
         self.dns_names.iter().filter(|name| name.ends_with(MEMBER_DOMAIN))
     }
 

@@ -5,7 +5,6 @@ mod inspect;
 
 use std::net::IpAddr;
 
-use rustls::pki_types::CertificateDer;
 use x509_parser::asn1_rs::Tag;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{GeneralName, ParsedExtension};
@@ -13,7 +12,8 @@ use x509_parser::prelude::FromDer;
 use x509_parser::x509::X509Name;
 
 pub use self::holder::{
-    ALL_MACHINES, ISSUER_NAME, ISSUER_USER, clients_of, holder_serial, is_reserved, issuer_mark,
+    ADMIN, ALL_MACHINES, GENERATION_DOMAIN, HOLDER_DOMAIN, ISSUER_NAME, ISSUER_USER,
+    MACHINE_DOMAIN, Scope, clients_of, holder_serial, is_identity_entry, is_reserved, issuer_mark,
 };
 pub use self::inspect::{InvalidCertificate, member_mark, name_of};
 use super::clock::rfc3339;
@@ -148,12 +148,6 @@ impl CertificateInfo {
             format!("it becomes valid in {wait}, at {begin}; this machine's clock says {now}")
         })
     }
-}
-
-/// The entries of a CRL that revoke a certificate of this chain.
-pub fn serials(chain: &[CertificateDer<'_>]) -> Vec<Vec<u8>> {
-    let parsed = chain.iter().filter_map(|der| CertificateInfo::parse(der).ok());
-    parsed.flat_map(|info| info.crl_serials()).collect()
 }
 
 /// The last common name, in any string type that Go decodes; old CAs use Teletex and BMP.

@@ -9,16 +9,19 @@ use super::blocking;
 use super::issuers::{self, create_token};
 use super::report::Report;
 use super::survey::Survey;
+use etcd_admin::cert::copied_ca;
 use etcd_admin::checklist::{Finding, Severity};
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::url::Url;
-use etcd_installation::{Advice, RotationStep};
+use etcd_installation::{Advice, CertTask, RotationStep};
 use etcd_pki::certs::{CertError, Layout, Phase, Pki};
 
 /// What a machine that can issue holds.
 pub(super) struct CaKeys {
     root_key: Option<PathBuf>,
     phase: Phase,
+    /// The directory, if another machine's first start has made its CAs.
+    copied: Option<PathBuf>,
 }
 
 impl CaKeys {
@@ -33,7 +36,8 @@ pub(super) async fn read(layout: Layout, deadline: Instant) -> Result<CaKeys, St
     }
     let read = blocking(deadline, move || -> Result<CaKeys, CertError> {
         let root_key = Some(layout.root_key()).filter(|path| path.is_file());
-        Ok(CaKeys { root_key, phase: Pki::open(layout, unix_time())?.trusted()?.phase })
+        let copied = copied_ca::is_copied(&layout).then(|| layout.dir().to_owned());
+        Ok(CaKeys { root_key, copied, phase: Pki::open(layout, unix_time())?.trusted()?.phase })
     });
     read.await.ok_or("the CA files could not be read in time")?.map_err(|error| error.to_string())
 }
@@ -46,6 +50,18 @@ pub(super) fn check(keys: Option<&Result<CaKeys, String>>, survey: &Survey, repo
         None => return,
     };
     report.checked("this machine's CA keys");
+    if let Some(dir) = &keys.copied {
+        let summary =
+            "The CAs were created on another machine, and every clone of it has their keys.";
+        let finding = Finding::new(Severity::Warning, "ca-exposed", summary)
+            .evidence(["etcd first started on a machine with another machine ID".to_owned()]);
+        let text = "Create new CAs. Clients then need new certificates:";
+        report.add(finding.remedy(text, CertTask::ReplaceCas.command(dir)).advise(
+            "Then:",
+            &Advice::Restart,
+            &survey.for_certificates(),
+        ));
+    }
     if let Some(path) = &keys.root_key {
         let summary = "The key of the root CA is still on this machine.";
         let finding = Finding::new(Severity::Note, "root-key", summary);

@@ -14,7 +14,7 @@ use etcd_base::types::clock::unix_time;
 use etcd_base::types::hex::hex;
 use etcd_base::types::url::Url;
 use etcd_installation::{Advice, RotationStep};
-use etcd_pki::certs::{CertificateInfo, Layout, Pki, is_reserved};
+use etcd_pki::certs::{CertificateInfo, Layout, Pki};
 use etcd_pki::issuer::Holdings;
 use etcd_proto::etcdserverpb::Member;
 
@@ -113,7 +113,7 @@ fn check_predecessors(holdings: &Holdings, facts: &Facts, now: i64, report: &mut
         let name = &member.name;
         let held = Vec::from_iter(&target.certificates);
         let mut evidence = describe_valid(&held, now);
-        if !target.unrecorded.is_empty() && holdings.may_have_unrecorded(name) {
+        if holdings.may_have_unrecorded(name) {
             evidence.push(
                 "the machine may hold certificates from the cluster's previous CAs, whose record \
                  of issued certificates was lost"
@@ -213,7 +213,7 @@ fn unstarted_at<'a>(members: &'a [Member], held: &[&CertificateInfo]) -> Option<
 fn addresses(held: &[&CertificateInfo]) -> Option<String> {
     let mut hosts = BTreeSet::new();
     for peer in held.iter().filter(|info| info.serves && info.connects) {
-        hosts.extend(peer.hosts.iter().filter(|host| !is_reserved(host)).map(String::as_str));
+        hosts.extend(peer.real_hosts());
     }
     let hosts: Vec<&str> = hosts
         .into_iter()

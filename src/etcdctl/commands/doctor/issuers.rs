@@ -17,6 +17,8 @@ use etcd_pki::issuer::{IssuerAddress, PORT};
 struct Outage {
     url: Url,
     evidence: Vec<String>,
+    /// The members that have failed to use it.
+    pollers: BTreeSet<String>,
     /// What this machine has found at its URLs.
     ports: Vec<Port>,
 }
@@ -70,7 +72,11 @@ pub(super) fn with_token(
     let member = survey.members.iter().find(|member| member.name == name);
     let can_issue = member.is_some_and(|it| known(survey).iter().any(|url| url.host() == host(it)));
     let text = format!("{condition}, create a token on a machine that runs a certificate issuer:");
-    let finding = create_token(survey, finding, text, name, can_issue);
+    // A member whose name is unknown is called by its host or its ID.
+    let is_label =
+        member.is_none() && (name.is_empty() || name.parse::<std::net::IpAddr>().is_ok());
+    let finding =
+        create_token(survey, finding, text, if is_label { "NAME" } else { name }, can_issue);
     finding.advise(
         format!("Then run this on the machine that will run {name}:"),
         &Advice::RejoinWithToken,
@@ -108,6 +114,7 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
     let survey = &facts.survey;
     let seen = survey.seen();
     let mut outages = BTreeMap::<String, Outage>::new();
+    let mut users = BTreeMap::<String, BTreeSet<&String>>::new();
     let mut is_any_up = false;
     for Seen { name, probe, .. } in &seen {
         for sample in probe.metrics.all(ISSUER_UP) {
@@ -124,21 +131,29 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
                 )
             } else {
                 is_any_up |= url.is_local() || !seen.iter().any(|it| has_stopped(it.probe));
+                users.entry(machine_of(survey, &url, name)).or_default().insert(name);
                 continue;
             };
             let outage = outages.entry(machine_of(survey, &url, name));
-            let outage = outage.or_insert(Outage { url, evidence: Vec::new(), ports: Vec::new() });
+            let (failures, pollers, ports) = Default::default();
+            let outage = outage.or_insert(Outage { url, evidence: failures, pollers, ports });
+            outage.pollers.insert(name.clone());
             outage.evidence.push(evidence);
             let tried = probe.issuers.iter().filter(|(url, _)| url == issuer);
             outage.ports.extend(tried.map(|(_, port)| *port));
         }
     }
     for (machine, outage) in outages {
-        report.add(if outage.ports.contains(&Port::Open) {
-            unusable(survey, &machine, outage, is_any_up && is_rotating(facts))
-        } else {
-            stopped(survey, &machine, outage, is_any_up)
-        });
+        let is_open = outage.ports.contains(&Port::Open);
+        report.add(
+            if is_open && users.get(&machine).is_some_and(|it| it.len() > outage.pollers.len()) {
+                cut_off(survey, &machine, outage)
+            } else if is_open {
+                unusable(survey, &machine, outage, is_any_up && is_rotating(facts))
+            } else {
+                stopped(survey, &machine, outage, is_any_up)
+            },
+        );
     }
 }
 
@@ -200,6 +215,23 @@ fn is_rotating(facts: &Facts) -> bool {
         |it: &Seen<'_>| it.probe.metrics.value("etcd_rs_tls_trusted_roots") > Some(1.0);
     matches!(&facts.ca_keys, Some(Ok(keys)) if keys.is_rotating())
         || facts.survey.seen().iter().any(trusts_two)
+}
+
+/// Most members can use the issuer, so the cause is with the others.
+fn cut_off(survey: &Survey, machine: &str, outage: Outage) -> Finding {
+    let names = Vec::from_iter(outage.pollers.iter().map(String::as_str)).join(" and ");
+    let summary = format!("The issuer on {machine} works, but {names} cannot use it.");
+    let finding = Finding::new(Severity::Warning, "issuer-down", summary).evidence(outage.evidence);
+    let mut finding = finding.advice(format!(
+        "If the issuer or {names} has just started, wait ten seconds. Otherwise, open the issuer's \
+         port in the firewall for {names}."
+    ));
+    for member in survey.members.iter().filter(|it| outage.pollers.contains(&it.name)) {
+        let condition = format!("If {} was away while the CAs were replaced", member.name);
+        finding =
+            with_token(survey, finding, &condition, &member.name, &survey.installation_of(member));
+    }
+    finding
 }
 
 /// New CA keys stay on the machine that has made them, so the other issuers cannot sign.

@@ -10,17 +10,20 @@ use super::report::Report;
 use super::security::expiry;
 use etcd_admin::checklist::{Finding, Severity};
 use etcd_base::files::Account;
-use etcd_installation::{Advice, Certificates, Installation};
+use etcd_base::types::clock::unix_time;
+use etcd_installation::{Advice, Certificates, Installation, RotationStep};
 use etcd_net::transport::Material;
 use etcd_pki::certs::{ADMIN, Layout, Purpose, certificates_in};
 
 pub(super) struct MemberFiles {
     installation: Installation,
-    name: String,
+    pub(super) name: String,
     /// Each certificate file, and the Unix time at which it expires.
     expiries: Vec<(PathBuf, i64)>,
     /// Whether the certificates are ours, and the CA keys are on another machine.
     needs_token: bool,
+    /// Whether the certificates are ours, and have expired with their CA.
+    has_expired_ca: bool,
     /// Whether the certificates are there without their keys, as `etcd leave` leaves them.
     has_left: bool,
     /// The keys that the member's user cannot read, or that everybody can.
@@ -63,6 +66,7 @@ impl MemberFiles {
             name: config.member.name.clone(),
             expiries: paths(ports.map(|tls| &tls.cert_file)).filter_map(with_expiry).collect(),
             needs_token: layout.as_ref().is_some_and(|layout| !layout.has_ca()),
+            has_expired_ca: layout.as_ref().is_some_and(|it| it.has_expired_ca(unix_time())),
             has_left: layout.as_ref().is_some_and(has_left),
             wrong_keys: paths(keys.each_ref()).collect(),
             is_locked_out: Advice::OwnFiles.command(&installation).is_some(),
@@ -148,7 +152,12 @@ pub(super) fn check(facts @ Facts { files, survey, now, .. }: &Facts, report: &m
     let summary = "A certificate of the member on this machine has expired.";
     let finding = Finding::new(Severity::Critical, "certificate", summary).evidence(expired);
     let on = &files.installation;
-    report.add(if files.needs_token {
+    report.add(if files.has_expired_ca {
+        let text = "Its CA has expired too. Unless this machine's clock is wrong, replace the CAs on \
+            the one machine that has the root key:";
+        let finding = finding.advise(text, &Advice::RotateCas { step: RotationStep::Start }, on);
+        with_token(survey, finding, "If that was done on another machine", &files.name, on)
+    } else if files.needs_token {
         with_token(survey, finding, "Unless this machine's clock is wrong", &files.name, on)
     } else {
         let text = "Unless this machine's clock is wrong, renew the certificate:";

@@ -67,6 +67,8 @@ fn certificates(
     let served = probe.certificate.as_ref();
     let usual =
         served.map_or(MAX_NOTICE, |served| served.not_after - served.schedule().overdue_at());
+    let cas = files.iter().filter(|(_, kind, _)| *kind == "authority");
+    let ends_of_cas: Vec<i64> = cas.map(|(.., end)| *end as i64).collect();
     for (file, kind, end) in files {
         let (what, notice) = match kind {
             "authority" => ("A CA", MAX_NOTICE),
@@ -85,7 +87,9 @@ fn certificates(
             let summary = format!("{what} of {name} {state}.");
             let finding = Finding::new(severity, "certificate", summary);
             let finding = finding.evidence([format!("{file} {}", expiry(left))]);
-            report.add(with_renewal(survey, finding, kind, name, probe));
+            // No renewal extends what ends with its CA.
+            let cause = if ends_of_cas.contains(&(end as i64)) { "authority" } else { kind };
+            report.add(with_renewal(survey, finding, cause, name, probe));
         }
     }
 }

@@ -17,10 +17,11 @@ use super::tcp::{self, connect_from};
 use crate::transport::handshake::validity_error;
 use crate::transport::http2::frames::PREFACE;
 use crate::transport::tls::certificate_errors;
+use crate::transport::tls::chain::Purpose;
 use crate::transport::tls::credentials::Credentials;
+use crate::transport::tls::distrust::{Accepted, Distrust};
 use crate::transport::tls::probe::{CLIENT_PREFACE, HandshakeFailure, explain};
 use crate::transport::tls::server_name;
-use etcd_base::types::certificate::serials;
 use etcd_base::types::go_formats;
 use etcd_base::types::url::Url;
 
@@ -125,7 +126,7 @@ pub(crate) async fn check_http2(url: &Url) -> Result<(), DialError> {
 }
 
 /// Like [`dial_from`], with the current credentials. The connection breaks when a certificate of
-/// the server's chain is revoked.
+/// the server's chain is revoked, or its CA is dropped.
 pub async fn dial_with(
     url: &Url,
     credentials: Option<&Credentials>,
@@ -133,23 +134,22 @@ pub async fn dial_with(
 ) -> Result<Connection, DialError> {
     let Some(credentials) = credentials else { return dial_from(url, None, source).await };
     credentials.refresh();
-    let (connection, serials) =
+    let begun = std::time::Instant::now();
+    let (connection, accepted) =
         connect(url, credentials.live().client.as_ref(), None, source).await?;
-    if serials.is_empty() {
-        return Ok(connection);
-    }
+    let Some(accepted) = accepted else { return Ok(connection) };
     let credentials = credentials.clone();
-    let revoked = async move { credentials.until_revoked(&serials).await };
+    let revoked = async move { credentials.until_distrusted(&accepted, begun).await };
     Ok(Box::new(Revocable { inner: connection, revoked: Box::pin(revoked) }))
 }
 
-/// Connects, and also returns the serial numbers of the server's certificate chain.
+/// Connects, and also returns the server's certificates.
 async fn connect(
     url: &Url,
     tls: Option<&Arc<ClientConfig>>,
     name: Option<&str>,
     local: Option<IpAddr>,
-) -> Result<(Connection, Vec<Vec<u8>>), DialError> {
+) -> Result<(Connection, Option<Accepted>), DialError> {
     let address = url.authority.clone();
     let socket: Box<dyn Duplex> = if url.scheme.is_unix() {
         let to_error =
@@ -162,11 +162,7 @@ async fn connect(
         stream.set_nodelay(true).map_err(to_error)?;
         Box::new(stream)
     };
-    if url.scheme.is_tls() {
-        encrypt(socket, url, tls, name).await
-    } else {
-        Ok((socket, Vec::new()))
-    }
+    if url.scheme.is_tls() { encrypt(socket, url, tls, name).await } else { Ok((socket, None)) }
 }
 
 /// Performs the TLS handshake for `url` over an existing connection, such as a proxy tunnel.
@@ -183,7 +179,7 @@ async fn encrypt(
     url: &Url,
     tls: Option<&Arc<ClientConfig>>,
     name: Option<&str>,
-) -> Result<(Connection, Vec<Vec<u8>>), DialError> {
+) -> Result<(Connection, Option<Accepted>), DialError> {
     let address = url.authority.clone();
     let Some(config) = tls else { return Err(DialError::NoTls { address }) };
     // A Unix socket has no host name; Go verifies against `localhost` there too.
@@ -194,9 +190,9 @@ async fn encrypt(
     let handshake = server_name::connect(config, host, socket);
     let refused = |source| DialError::Handshake { address: address.clone(), source };
     let stream = handshake.await.map_err(refused)?;
-    let serials = stream.get_ref().1.peer_certificates().map(serials).unwrap_or_default();
+    let accepted = Accepted::of(stream.get_ref().1.peer_certificates(), Purpose::Server);
     if stream.get_ref().1.alpn_protocol() != Some(b"h2") {
-        return Ok((Box::new(stream), serials));
+        return Ok((Box::new(stream), accepted));
     }
     // In TLS 1.3 the client's handshake ends before the server has verified the client certificate.
     // The first byte of the server's SETTINGS shows that it was accepted. Send the preface first,
@@ -207,7 +203,7 @@ async fn encrypt(
     if ready_stream.first_bytes().is_empty() {
         return Err(refused(io::ErrorKind::UnexpectedEof.into()));
     }
-    Ok((Box::new(ready_stream), serials))
+    Ok((Box::new(ready_stream), accepted))
 }
 
 /// A connection on which the dialer has already sent the HTTP/2 client preface; it discards the
@@ -273,11 +269,10 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for PrefaceSent<S> {
     forward_ends!();
 }
 
-/// A stream that fails once a certificate of the server's chain is revoked.
+/// A stream that fails once the server is no longer trusted.
 struct Revocable {
     inner: Connection,
-    /// Completes when a certificate of the server's chain is revoked, with its serial number.
-    revoked: Pin<Box<dyn Future<Output = String> + Send>>,
+    revoked: Pin<Box<dyn Future<Output = Distrust> + Send>>,
 }
 
 impl AsyncRead for Revocable {
@@ -287,10 +282,10 @@ impl AsyncRead for Revocable {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         // An open connection always has a pending read, so only reads need to check revocation.
-        if let Poll::Ready(serial) = self.revoked.as_mut().poll(context) {
+        if let Poll::Ready(distrust) = self.revoked.as_mut().poll(context) {
             // A completed future must not be polled again, so replace it for the next read.
-            self.revoked = Box::pin(ready(serial.clone()));
-            let text = format!("certificate serial {serial} revoked");
+            self.revoked = Box::pin(ready(distrust.clone()));
+            let text = distrust.to_string();
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, text)));
         }
         Pin::new(&mut self.inner).poll_read(context, buffer)

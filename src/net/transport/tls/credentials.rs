@@ -4,7 +4,7 @@
 //! handshake, with at most one check per second, and [`Credentials::reload`] reloads on demand.
 //! Files that fail validation never replace working credentials.
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,9 @@ use parking_lot::Mutex;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::sync::watch;
 
+use super::chain::ChainVerifier;
 use super::crl::{self, ListRefused, RevocationList, Signed};
+use super::distrust::{Connected, ConnectedGuard};
 use super::file_expiry::Expiry;
 use super::key_exchange::ServerConfigs;
 use super::material::Material;
@@ -21,9 +23,8 @@ use crate::transport::error::TlsError;
 use crate::transport::events::CertificateEvent;
 use crate::transport::metrics::Metrics;
 use etcd_base::files::Stamp;
-use etcd_base::types::certificate::CertificateInfo;
+use etcd_base::types::certificate::{CertificateInfo, is_identity_entry};
 use etcd_base::types::clock::unix_time;
-use etcd_base::types::hex::hex;
 use etcd_base::types::tls_settings::{Tls, TlsLimits};
 
 /// The minimum time between checks of the TLS files: soon enough for any rotation, and a handshake
@@ -37,8 +38,12 @@ pub struct Live {
     server: Option<ServerConfigs>,
     /// The configuration for outgoing connections; `None` without trusted CAs.
     pub client: Option<Arc<ClientConfig>>,
-    /// The serial numbers of revoked certificates.
-    pub revoked: Arc<HashSet<Vec<u8>>>,
+    /// `None` without trusted CAs of its own.
+    pub(super) verifier: Option<Arc<ChainVerifier>>,
+    /// When a reload last took a trusted CA away.
+    pub(super) ca_dropped_at: Option<Instant>,
+    /// The entries of the CRLs.
+    pub revoked: Arc<BTreeSet<Vec<u8>>>,
     pub lists: Arc<Signed>,
     pub expiries: Arc<[Expiry]>,
     /// How many times the TLS files have been loaded successfully; 1 after the first load.
@@ -59,6 +64,7 @@ struct Inner {
     verifies_source: bool,
     live: watch::Sender<Live>,
     state: Mutex<FileState>,
+    connected: Connected,
 }
 
 struct FileState {
@@ -111,7 +117,9 @@ impl Credentials {
         let unwritten = Vec::new();
         let state = Mutex::new(FileState { at, stamp, material, fault: None, unwritten });
         let live = watch::Sender::new(live);
-        let inner = Inner { tls, limits, metrics, recheck, verifies_source, live, state };
+        let connected = Connected::default();
+        let inner =
+            Inner { tls, limits, metrics, recheck, verifies_source, live, state, connected };
         Ok(Self { inner: Arc::new(inner) })
     }
 
@@ -171,22 +179,17 @@ impl Credentials {
         self.inner.state.lock().fault.clone()
     }
 
-    /// Waits until one of these serial numbers is revoked, and returns it in hex.
-    pub(crate) async fn until_revoked(&self, serials: &[Vec<u8>]) -> String {
-        let mut live = self.subscribe();
-        loop {
-            let found = {
-                let now = live.borrow_and_update();
-                serials.iter().find(|serial| now.revoked.contains(*serial)).cloned()
-            };
-            if let Some(serial) = found {
-                return hex(&serial);
-            }
-            // `self` owns the sender, so the channel cannot close.
-            if live.changed().await.is_err() {
-                return std::future::pending().await;
-            }
-        }
+    pub(crate) fn enter(
+        &self,
+        remote: &Arc<str>,
+        certificate: &Arc<CertificateInfo>,
+    ) -> ConnectedGuard {
+        self.inner.connected.enter(remote, certificate)
+    }
+
+    /// The address and the certificate of each client that is connected.
+    pub fn connected(&self) -> Vec<(Arc<str>, Arc<CertificateInfo>)> {
+        self.inner.connected.all()
     }
 
     /// Accepts a DER CRL from another member if a trusted CA signed it and it is newer than the
@@ -255,7 +258,8 @@ impl Credentials {
     fn report(&self, name: &'static str, material: &Material, error: Option<&str>) {
         let certificate = material.certificate();
         let file = self.inner.tls.cert_file.as_ref().map(|file| file.display().to_string());
-        let revoked = material.revoked().len().to_string();
+        let revoked =
+            material.revoked().iter().filter(|it| !is_identity_entry(it)).count().to_string();
         let fields = [("file", file.as_deref()), ("revoked", Some(&*revoked)), ("error", error)];
         let fields: Vec<_> = fields.iter().filter_map(|(name, it)| Some((*name, (*it)?))).collect();
         self.inner.metrics.events.emit(&CertificateEvent {
@@ -266,7 +270,7 @@ impl Credentials {
         });
     }
 
-    fn publish(&self, live: Live) {
+    fn publish(&self, mut live: Live) {
         let forgotten = self.inner.live.borrow().lists.forgotten(&live.lists);
         if !forgotten.is_empty() {
             tracing::warn!(
@@ -275,7 +279,12 @@ impl Credentials {
                  created from a backup, revoke the certificates again"
             );
         }
-        self.inner.live.send_replace(live);
+        self.inner.live.send_modify(|current| {
+            let both = live.verifier.as_ref().zip(current.verifier.as_ref());
+            let drops_ca = both.is_some_and(|(new, old)| !new.has_all_cas_of(old));
+            live.ca_dropped_at = drops_ca.then(Instant::now).or(current.ca_dropped_at);
+            *current = live;
+        });
     }
 
     /// Enforces newer, validly signed CRLs even though other TLS files failed to reload.
@@ -338,7 +347,8 @@ fn publishable(material: &Material, tls: &Tls, generation: u64) -> Result<Live, 
     let expiries = material.expiries().into();
     let revoked = material.revoked();
     let lists = material.lists();
-    Ok(Live { server, client, revoked, lists, expiries, generation })
+    let verifier = material.verifier();
+    Ok(Live { server, client, verifier, ca_dropped_at: None, revoked, lists, expiries, generation })
 }
 
 fn announce(material: &Material, metrics: &Metrics) {

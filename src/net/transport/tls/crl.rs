@@ -5,7 +5,7 @@
 //! A CA of `etcd cert` never takes a revocation back, but several issuers sign for it. So its CRL
 //! stays in force until a newer one has all its entries.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::path::Path;
 use std::{fs, io};
 
@@ -259,7 +259,7 @@ pub(super) fn without_superseded(lists: Vec<RevocationList>) -> Vec<RevocationLi
 #[derive(Debug, Default)]
 pub(crate) struct Revocations {
     /// The serial numbers of revoked certificates.
-    pub(crate) serials: HashSet<Vec<u8>>,
+    pub(crate) serials: BTreeSet<Vec<u8>>,
     /// The earliest `nextUpdate` among the CRLs, in Unix seconds.
     pub(crate) next_update: Option<i64>,
     pub(crate) signed: Signed,

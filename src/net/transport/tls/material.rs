@@ -1,6 +1,6 @@
 //! Loads and validates certificates, keys and CRLs, and builds rustls configurations from them.
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -245,8 +245,12 @@ impl Material {
         builder.dangerous().with_custom_certificate_verifier(verifier)
     }
 
-    /// The serial numbers of revoked certificates.
-    pub(crate) fn revoked(&self) -> Arc<HashSet<Vec<u8>>> {
+    pub(super) fn verifier(&self) -> Option<Arc<ChainVerifier>> {
+        self.trusted.clone().map(|trusted| Arc::new(self.trusting(trusted)))
+    }
+
+    /// The entries of the CRLs.
+    pub(crate) fn revoked(&self) -> Arc<BTreeSet<Vec<u8>>> {
         Arc::clone(&self.rules.revoked)
     }
 
@@ -333,7 +337,7 @@ fn load_pair(
     Ok(Some(Pair { key: certified, info, path: cert.to_owned() }))
 }
 
-fn load_rules(tls: &Tls, revoked: HashSet<Vec<u8>>) -> Result<Rules, TlsError> {
+fn load_rules(tls: &Tls, revoked: BTreeSet<Vec<u8>>) -> Result<Rules, TlsError> {
     let named = |list: &[String]| -> Vec<String> {
         list.iter().filter(|name| !name.is_empty()).cloned().collect()
     };

@@ -5,6 +5,7 @@ pub(super) mod chain;
 pub(super) mod client_expiry;
 pub(super) mod credentials;
 pub(super) mod crl;
+pub(super) mod distrust;
 pub(super) mod file_expiry;
 pub(super) mod key_exchange;
 pub(super) mod material;

@@ -3,7 +3,7 @@
 //! The rules run inside the handshake, so they apply to every listener and protocol.
 
 use std::cell::RefCell;
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -56,7 +56,7 @@ pub(crate) struct Rules {
     /// The certificate must be valid for one of these hosts; empty allows any.
     pub(crate) allowed_hostname: Vec<String>,
     /// Revoked serial numbers of any issuer; etcd compares only the serial number.
-    pub(crate) revoked: Arc<HashSet<Vec<u8>>>,
+    pub(crate) revoked: Arc<BTreeSet<Vec<u8>>>,
 }
 
 impl Rules {
@@ -93,7 +93,7 @@ impl Rules {
     fn check_revoked(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
         let info = read(certificate)?;
         let serial = &info.serial;
-        if info.crl_serials().iter().any(|entry| self.revoked.contains(entry)) {
+        if info.is_among(&self.revoked) {
             note(|peer| peer.refusal = Some(format!("certificate serial {} revoked", hex(serial))));
             return Err(Error::InvalidCertificate(CertificateError::Revoked));
         }

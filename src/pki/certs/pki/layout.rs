@@ -69,8 +69,7 @@ pub fn sibling(path: &Path, ending: &str) -> PathBuf {
     path.with_file_name(format!("{name}.{ending}"))
 }
 
-/// The common name of the administrator's client certificate, which every member has.
-pub const ADMIN: &str = "admin";
+pub use etcd_base::types::certificate::ADMIN;
 
 /// The file name suffix of a throwaway PKI, which must not be mistaken for a real one.
 pub const INSECURE: &str = ".insecure";

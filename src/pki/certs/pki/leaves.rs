@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::{ADMIN, Action, Files, Lifetimes, MachineId, Pki, Side, Step};
+use super::{ADMIN, Action, Files, Lifetimes, MachineId, Pki, Side, Step, renewal_marks};
 use crate::certs::issue::{Leaf, Purpose, Validity};
 use crate::certs::store::{New, certificates_in, read, read_public, write_all};
 use crate::certs::{
@@ -130,7 +130,7 @@ impl Pki {
 
     /// The certificate in `files`, if a trusted CA has signed it and its key is there too. The server
     /// could put another machine's certificate there, but not its key.
-    fn owned(&self, files: &Files) -> Result<Option<CertificateInfo>, CertError> {
+    pub fn owned(&self, files: &Files) -> Result<Option<CertificateInfo>, CertError> {
         let key = self.layout.read_leaf_key(&files.key).ok().flatten();
         match certificates_in(&files.certificate).into_iter().next().zip(key) {
             Some((info, key)) if key.public() == info.public_key => {
@@ -140,14 +140,19 @@ impl Pki {
         }
     }
 
-    /// `leaf` with the marks of the certificate that it replaces in `files`.
+    /// `leaf` with the marks of the certificate that it replaces in `files`. A revoked one passes on only
+    /// its machine.
     fn with_holder_of(&self, files: &Files, leaf: &Leaf) -> Result<Leaf, CertError> {
         let mut leaf = leaf.clone();
         if let Some(old) = self.owned(files)?
             && !old.is_of_issuer()
             && !leaf.hosts.iter().any(|host| is_reserved(host))
         {
-            leaf.hosts.extend(old.hosts.iter().filter(|host| is_reserved(host)).cloned());
+            leaf.hosts.extend(old.member_marks().cloned());
+            leaf.hosts.extend(MachineId::of(&old).map(MachineId::mark));
+            if !old.is_among(&self.trust_state()?.revoked) && old.name() == leaf.name() {
+                leaf.hosts.extend(renewal_marks(&old));
+            }
         }
         Ok(leaf)
     }
@@ -161,7 +166,7 @@ impl Pki {
         replaced: Option<&CertificateInfo>,
     ) -> Result<(Issued, String), CertError> {
         let side = leaf.purpose.side();
-        let issued = self.ca(side)?.issue_for(leaf, key)?;
+        let issued = self.ca(side)?.issue_for(&self.with_holder(leaf, key.public())?, key)?;
         self.record(&issued.certificate, replaced)?;
         Ok((issued, self.tail(side)?))
     }
@@ -179,13 +184,15 @@ impl Pki {
         replaced: Option<&CertificateInfo>,
     ) -> Result<String, CertError> {
         let side = leaf.purpose.side();
-        let (certificate, _) = self.ca(side)?.sign_request(leaf, request)?;
+        let leaf = self.with_holder(leaf, request.public())?;
+        let (certificate, _) = self.ca(side)?.sign_request(&leaf, request)?;
         self.record(&certificate, replaced)?;
         Ok(certificate + &self.tail(side)?)
     }
 
     /// Reissues a certificate with a new key, the same subject and purpose, and its SANs plus
-    /// `more`. The lifetime stays unless `life` is given. An existing bundle is rewritten too.
+    /// `more`. The lifetime stays unless `life` is given. An existing bundle is rewritten too. A revoked
+    /// certificate is replaced by one of a new holder.
     pub fn renew(
         &self,
         files: &Files,
@@ -226,6 +233,9 @@ impl Pki {
                  `etcd cert init` or `etcd cert issue`",
                 files.key.display()
             )));
+        }
+        if info.is_among(&self.trust_state()?.revoked) {
+            leaf.hosts.retain(|host| !renewal_marks(info).contains(host));
         }
         leaf.hosts.extend(
             more.iter().filter(|host| !info.hosts.contains(host) && !info.is_for(host)).cloned(),
@@ -289,7 +299,8 @@ impl Pki {
         let life = if cut_short { Lifetimes::default().leaf } else { info.life() };
         let validity = self.validity(life);
         let common_name = info.common_name.clone();
-        let hosts = info.hosts.clone();
+        let mut hosts = info.hosts.clone();
+        hosts.extend(renewal_marks(info).into_iter().filter(|mark| !info.hosts.contains(mark)));
         Ok(Some(Leaf { common_name, hosts, purpose, validity }))
     }
 
@@ -309,8 +320,7 @@ impl Pki {
             self.make_own_dir(dir)?;
         }
         let side = leaf.purpose.side();
-        let Issued { certificate, key, .. } = self.ca(side)?.issue(leaf)?;
-        self.record(&certificate, None)?;
+        let (Issued { certificate, key, .. }, _) = self.issue(leaf, &Key::generate()?, None)?;
         let chain = certificate + &self.own_tail(side)?;
         write_all(&[
             New::private(&files.key, key.expose(), self.ca_owner),

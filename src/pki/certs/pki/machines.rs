@@ -7,20 +7,18 @@ use serde::{Deserialize, Serialize};
 use super::vouched::is_named_for;
 use super::{Layout, Pki, RevokedName, Side};
 use crate::certs::store::{certificates_in, read_json, write_json};
-use crate::certs::{CertError, CertificateInfo, RevocationList, Revoked};
-use etcd_base::types::certificate::{ALL_MACHINES, holder_serial};
+use crate::certs::{CertError, CertificateInfo, Purpose, RevocationList, Revoked, member_mark};
+use etcd_base::types::certificate::{ALL_MACHINES, MACHINE_DOMAIN, Scope, holder_serial};
 use etcd_base::types::schedule::BACKDATED;
 
-const MACHINE_DOMAIN: &str = ".machine.etcd.invalid";
-
-/// When a machine got its first certificate, in Unix milliseconds. Of the machines with one name, a
+/// When a machine got its token or its first certificate, in Unix milliseconds. Of the machines with one name, a
 /// later one has a greater ID. It is a SAN, because issuers of all releases keep those in a renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct MachineId(u64);
+pub struct MachineId(pub(crate) u64);
 
 impl MachineId {
     pub fn of(info: &CertificateInfo) -> Option<Self> {
-        info.dns_names.iter().filter_map(|name| Self::from_mark(name)).max()
+        info.number_in(MACHINE_DOMAIN).map(Self)
     }
 
     fn from_mark(mark: &str) -> Option<Self> {
@@ -31,20 +29,10 @@ impl MachineId {
         format!("{:x}{MACHINE_DOMAIN}", self.0)
     }
 
-    /// The ID of a machine that began with this certificate. Its date has whole seconds, and the end
-    /// of that second keeps it from counting as older than a machine with a mark.
-    pub(super) fn by_date(info: &CertificateInfo) -> Self {
-        Self(signed_at(info).saturating_add(999))
-    }
-
     pub(crate) fn is_older_than(self, ca: &CertificateInfo) -> bool {
-        self.0 < signed_at(ca)
+        let signed = u64::try_from(ca.not_before.saturating_add(BACKDATED)).unwrap_or_default();
+        self.0 < signed.saturating_mul(1000)
     }
-}
-
-fn signed_at(info: &CertificateInfo) -> u64 {
-    let seconds = u64::try_from(info.not_before.saturating_add(BACKDATED)).unwrap_or_default();
-    seconds.saturating_mul(1000)
 }
 
 impl RevokedName {
@@ -54,7 +42,13 @@ impl RevokedName {
         let key = [name.as_bytes().to_vec(), successor.mark().into_bytes()];
         // Every issuer notices a succession, and all of them must make the same entry.
         let id = super::replication::digest(&key.into());
-        Self { id, mark: successor.mark(), is_machine: true, ..Self::new(name) }
+        Self {
+            id,
+            mark: successor.mark(),
+            is_machine: true,
+            cutoff: successor.0,
+            ..Self::new(name)
+        }
     }
 
     /// Whether this says that a machine was replaced. One without an ID is older than all others.
@@ -70,23 +64,46 @@ impl Layout {
 }
 
 impl Pki {
-    /// The ID of the machine that has these CA keys.
+    /// The ID of the machine that has these CA keys. It gets a later one if it signs a new peer
+    /// certificate for itself after a revocation.
     pub fn machine_id(&self) -> Result<Option<MachineId>, CertError> {
-        read_json(&self.layout.machine_id())
+        let peer = self.owned(&self.layout.pair(Purpose::Peer, ""))?;
+        let stored: Option<MachineId> = read_json(&self.layout.machine_id())?;
+        Ok(stored.max(peer.as_ref().and_then(MachineId::of)))
     }
 
     pub fn set_machine_id(&self, id: MachineId) -> Result<(), CertError> {
         write_json(&self.layout.machine_id(), &id, self.ca_owner)
     }
 
-    /// An ID above those of all known machines of this name, even if a clock was wrong.
-    pub(crate) fn new_machine_id(&self, name: &str) -> Result<MachineId, CertError> {
+    /// A number above all that is known in these scopes, even if a clock was wrong. It is at least
+    /// `floor`, or else the time, so that it also exceeds what an issuer out of reach has used earlier.
+    pub(crate) fn next_number(
+        &self,
+        scopes: &[Scope],
+        floor: Option<u64>,
+    ) -> Result<u64, CertError> {
+        let revoked = self.trust_state()?.revoked;
         let issued = self.issued()?;
-        let renewals = self.renewals(&issued)?;
-        let earlier = issued.iter().filter(|info| info.is_of_machine() && info.is_held_by(name));
+        let stated = issued.iter().flat_map(CertificateInfo::scopes);
+        let stated = stated.filter(|(scope, _)| scopes.contains(scope)).map(|(_, number)| number);
+        let known = stated.chain(scopes.iter().map(|scope| scope.cutoff(&revoked)));
         let now = u64::try_from(self.now.as_millis()).unwrap_or(u64::MAX);
-        let above = earlier.map(|info| renewals.machine(info).0.saturating_add(1));
-        Ok(MachineId(above.fold(now, u64::max)))
+        Ok(known.map(|number| number.saturating_add(1)).fold(floor.unwrap_or(now), u64::max))
+    }
+
+    pub fn new_machine_id(&self, name: &str) -> Result<MachineId, CertError> {
+        self.machine_id_from(name, None)
+    }
+
+    pub(crate) fn machine_id_from(
+        &self,
+        name: &str,
+        floor: Option<u64>,
+    ) -> Result<MachineId, CertError> {
+        let mark = member_mark(name);
+        self.next_number(&[Scope::Machines(mark.clone()), Scope::Members(mark)], floor)
+            .map(MachineId)
     }
 
     /// The trusted CAs whose records were lost, each with the CA that was made in its place.
@@ -119,16 +136,11 @@ impl Pki {
 
     /// After the loss of all machines, revokes their own certificates. Those of clients stay valid.
     pub fn retire_lost_machines(&self) -> Result<(), CertError> {
-        self.revoke_unrecorded(&[ALL_MACHINES.to_owned()])
-    }
-
-    /// Revokes what [`Self::lost_cas`] have signed for the holders with these marks.
-    pub(crate) fn revoke_unrecorded(&self, marks: &[String]) -> Result<(), CertError> {
         for side in Side::ALL {
             let mut list = RevocationList::default();
             for (lost, _) in self.lost_cas(side)? {
-                let serials = marks.iter().map(|mark| holder_serial(&lost.subject, mark));
-                list.revoked.extend(serials.map(|serial| Revoked { serial, at: self.now }));
+                let serial = holder_serial(&lost.subject, ALL_MACHINES);
+                list.revoked.push(Revoked { serial, at: self.now });
             }
             if !list.revoked.is_empty() {
                 self.merge_revocations(side, &list)?;

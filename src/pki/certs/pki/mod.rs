@@ -7,8 +7,8 @@
 
 mod bundle;
 mod cas;
-mod expired;
 mod hierarchy;
+mod holders;
 mod layout;
 mod leaves;
 mod machines;
@@ -17,7 +17,6 @@ mod public_trust;
 mod records;
 mod recovery;
 mod renewable;
-mod renewals;
 mod replication;
 mod revoke;
 mod revoked_names;
@@ -28,14 +27,13 @@ mod transfer;
 mod vouched;
 
 pub use cas::Lifetimes;
+pub(crate) use holders::renewal_marks;
 pub use layout::{ADMIN, Files, INSECURE, Layout, Side, check_name, sibling};
 pub use machines::MachineId;
 pub use public_trust::PublicTrust;
 pub use recovery::RootKey;
-pub use renewals::Renewals;
 pub use replication::IssuedRecord;
 pub use revoked_names::RevokedName;
-pub(crate) use revoked_names::condemned;
 pub use rotation::{Phase, Trusted};
 pub use server_names::ServerNames;
 pub use transfer::{CaFile, separate_cas, set_cas_aside};
@@ -185,6 +183,11 @@ impl Pki {
         &self.layout
     }
 
+    /// The Unix time at which the directory was opened.
+    pub(crate) fn now(&self) -> Duration {
+        self.now
+    }
+
     /// The owner to give new files outside the CA directory; `None` unless running as root.
     pub fn owner(&self) -> Option<Owner> {
         self.owner
@@ -197,7 +200,7 @@ impl Pki {
 
     /// The owner to give new files inside the CA directory, so that the service can still use them;
     /// `None` unless running as root.
-    pub(crate) fn ca_owner(&self) -> Option<Owner> {
+    pub fn ca_owner(&self) -> Option<Owner> {
         self.ca_owner
     }
 

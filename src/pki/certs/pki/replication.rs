@@ -1,4 +1,4 @@
-//! What issuers with the same CAs exchange, so that each can revoke what any of them has signed.
+//! What issuers with the same CAs exchange, so that each can list what any of them has signed.
 //! Records and revocations are only ever added, so merging them needs no order.
 
 use std::collections::BTreeSet;
@@ -86,16 +86,17 @@ impl Pki {
         if matches!(self.trusted()?.phase, Phase::Reissuing | Phase::Finishing) {
             return Ok(());
         }
+        let offered = records.iter().map(IssuedRecord::parse).collect::<Result<Vec<_>, _>>()?;
+        let has_expired = offered.iter().any(|info| self.has_expired(info));
+        let known =
+            if has_expired { [self.record_files()?, offered.clone()].concat() } else { Vec::new() };
+        let obsolete = self.obsolete(&known)?;
         let mut new = std::collections::BTreeMap::new();
-        let mut expired = Vec::new();
-        for record in records {
-            let info = record.parse()?;
+        for (record, info) in records.iter().zip(offered) {
             let path = self.layout.issued(&info.serial);
-            if path.exists() {
-                continue;
-            }
-            if self.has_expired(&info) {
-                expired.push(info);
+            // A record that was made from a presented certificate lacks its predecessor.
+            let adds_nothing = record.replaced.is_empty() || path.with_extension(REPLACED).exists();
+            if (path.exists() && adds_nothing) || obsolete.contains(info.serial.as_slice()) {
                 continue;
             }
             let predecessor =
@@ -105,7 +106,6 @@ impl Pki {
                 [predecessor, New::private(&path, &record.certificate, self.ca_owner)],
             );
         }
-        self.keep_expired(&expired)?;
         write_all(&new.into_values().flatten().collect::<Vec<_>>())
     }
 

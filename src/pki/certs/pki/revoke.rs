@@ -11,7 +11,6 @@ use crate::certs::{CertError, CertificateInfo, RevocationList, Revoked};
 use etcd_net::transport::lock_lists;
 
 impl Pki {
-    /// Whether any CRL names the certificate. Like the servers, this compares only serial numbers.
     pub fn is_revoked(&self, info: &CertificateInfo) -> Result<bool, CertError> {
         Ok(info.is_among(&self.revoked_serials()?))
     }
@@ -33,12 +32,8 @@ impl Pki {
 
     /// Whether any certificate for this public key has been revoked.
     pub(crate) fn has_revoked(&self, key: &[u8]) -> Result<bool, CertError> {
-        for info in self.issued()? {
-            if info.public_key == key && self.is_revoked(&info)? {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        let revoked = self.revoked_serials()?;
+        Ok(self.issued()?.iter().any(|info| info.public_key == key && info.is_among(&revoked)))
     }
 
     /// Adds certificates to the CRL of their CA and publishes it; writes nothing if all are listed
@@ -49,12 +44,23 @@ impl Pki {
         side: Side,
         certificates: &[CertificateInfo],
     ) -> Result<Vec<Step>, CertError> {
+        self.list(side, certificates, &BTreeSet::new())
+    }
+
+    fn list(
+        &self,
+        side: Side,
+        certificates: &[CertificateInfo],
+        entries: &BTreeSet<Vec<u8>>,
+    ) -> Result<Vec<Step>, CertError> {
         let path = self.layout.revocations(side);
         let what = format!("revoked certificates of the {} CA", side.as_str());
         let mut changed = false;
         let all = self.hierarchies()?;
         for (index, hierarchy) in all.iter().enumerate() {
-            let mut own = Vec::new();
+            let entries = entries.iter().filter(|_| index == 0);
+            let mut own =
+                Vec::from_iter(entries.map(|it| Revoked { serial: it.clone(), at: self.now }));
             for info in certificates {
                 let signed = hierarchy.side_of(info)? == Some(side);
                 if signed || (index == 0 && !is_issued_by_any(&all, info)?) {
@@ -72,20 +78,32 @@ impl Pki {
         Ok(steps)
     }
 
-    /// Like [`Self::revoke`], for certificates of both sides. One of a replaced CA goes on both CRLs.
-    /// The members' comes last, because a member that repeats its departure needs its certificate.
+    /// Like [`Self::revoke`], for certificates of both sides and for the further `entries` of each. One of a
+    /// replaced CA goes on both CRLs. The members' CRL comes last, because a member that
+    /// repeats its departure needs its certificate.
     pub(crate) fn revoke_all(
         &self,
         certificates: &[CertificateInfo],
+        entries: impl Fn(Side) -> BTreeSet<Vec<u8>>,
     ) -> Result<Vec<Step>, CertError> {
         let mut steps = Vec::new();
         for side in Side::ALL {
             let own = self.of_side(side, certificates)?;
-            if !own.is_empty() {
-                steps.extend(self.revoke(side, &own)?);
+            let entries = entries(side);
+            if !own.is_empty() || !entries.is_empty() {
+                steps.extend(self.list(side, &own, &entries)?);
             }
         }
         Ok(steps)
+    }
+
+    /// Lists the serial numbers of what is revoked only through its holder, for earlier releases and the
+    /// Go etcd.
+    pub(crate) fn list_known_serials(&self) -> Result<(), CertError> {
+        let revoked = self.revoked_serials()?;
+        let mut unlisted = if revoked.is_empty() { Vec::new() } else { self.issued()? };
+        unlisted.retain(|info| !revoked.contains(&info.serial) && info.is_among(&revoked));
+        self.revoke_all(&unlisted, |_| BTreeSet::new()).map(drop)
     }
 
     /// The certificates that belong on the CRL of `side`.

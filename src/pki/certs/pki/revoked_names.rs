@@ -1,19 +1,16 @@
-//! Revocations of a whole name or machine. A CRL has only the serial numbers that one issuer knew,
-//! while another that was cut off may have signed more. Issuers therefore also exchange these.
-//!
-//! Each issuer applies one exactly once, when it learns of it. What it signs afterwards for that
-//! name is valid, and no clock is involved.
+//! Revocations of a whole name or machine. The CRL ends the certificates. Issuers also exchange these,
+//! each of which they apply once: to end the tokens that only they know, and a dismissed issuer.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
 use super::replication::digest;
-use super::{Layout, Phase, Pki, Side};
+use super::{Layout, MachineId, Phase, Pki, Side};
 use crate::certs::store::{New, read_json, remove_file, write_all, write_json};
 use crate::certs::{CertError, CertificateInfo, Purpose, issuer_mark, member_mark};
-use etcd_base::types::hex::hex;
+use etcd_base::types::certificate::clients_of;
 
 /// No revocation can be forgotten: it would come back from another issuer as a new one, and hit what
 /// was signed since. So their number is limited, sooner for names that may only be mistyped.
@@ -31,6 +28,9 @@ pub struct RevokedName {
     pub is_machine: bool,
     /// The name of the client CA whose key the machine has kept; empty if it has none.
     pub exposed_ca: String,
+    /// What its entries in the CRL say. A release before 0.24.0 lists none, and has zero here.
+    #[serde(default)]
+    pub cutoff: u64,
 }
 
 impl RevokedName {
@@ -41,38 +41,23 @@ impl RevokedName {
             mark: member_mark(name),
             is_machine: false,
             exposed_ca: String::new(),
+            cutoff: 0,
         }
+    }
+
+    /// Leaves out the member of this name. An issuer before 0.24.0 only passes it on.
+    pub fn of_clients(name: &str) -> Self {
+        Self { mark: clients_of(&member_mark(name)), ..Self::new(name) }
     }
 
     pub fn covers(&self, info: &CertificateInfo) -> bool {
         if self.is_machine {
-            info.holder() == self.mark
+            info.belongs_to_machine() && info.holder() == self.mark
         } else {
             info.holder_marks().contains(&self.mark)
+                || (!info.serves && clients_of(&member_mark(info.name())) == self.mark)
         }
     }
-}
-
-/// Of the records of an issuer that did not know of `names`, those that must be revoked. Each has
-/// its predecessor's serial number in hex. `vouched` are the serial numbers that an issuer which did
-/// know holds valid; they and their renewals stay.
-pub(crate) fn condemned(
-    names: &[RevokedName],
-    records: &[(CertificateInfo, String)],
-    vouched: &BTreeSet<String>,
-) -> Vec<CertificateInfo> {
-    let predecessors: HashMap<String, &String> =
-        records.iter().map(|(info, predecessor)| (hex(&info.serial), predecessor)).collect();
-    let is_vouched = |info: &CertificateInfo| {
-        let own = hex(&info.serial);
-        let line = std::iter::successors(Some(&own), |serial| predecessors.get(*serial).copied());
-        // Records come from other machines, and could form a cycle.
-        line.take(records.len() + 1).any(|serial| vouched.contains(serial))
-    };
-    let all = records.iter().map(|(info, _)| info);
-    all.filter(|info| names.iter().any(|name| name.covers(info)) && !is_vouched(info))
-        .cloned()
-        .collect()
 }
 
 impl Layout {
@@ -136,27 +121,20 @@ impl Pki {
     }
 
     /// Applies revocations that are new here. One that is for this machine's issuer retires it.
-    pub(crate) fn add_revoked_names(
-        &self,
-        new: &[RevokedName],
-        vouched: &BTreeSet<String>,
-    ) -> Result<(), CertError> {
-        let mut records = Vec::new();
-        for info in self.issued()? {
-            let predecessor = self.predecessor(&info)?;
-            records.push((info, predecessor));
-        }
-        self.revoke_all(&condemned(new, &records, vouched))?;
+    pub(crate) fn add_revoked_names(&self, new: &[RevokedName]) -> Result<(), CertError> {
+        let mut unlisted = self.record_files()?;
+        unlisted.retain(|info| new.iter().any(|name| name.cutoff == 0 && name.covers(info)));
+        self.revoke_all(&unlisted, |_| {
+            unlisted.iter().map(CertificateInfo::holder_entry).collect()
+        })?;
         let own = self.own_issuer_mark()?.unwrap_or_default();
+        let own_id = self.machine_id()?;
         // A successor of the same name may hear of its predecessor's dismissal only now.
-        let is_successor = records.iter().any(|(info, _)| {
-            issuer_mark(&info.holder()) == own && vouched.contains(&hex(&info.serial))
-        });
+        let is_before = |cutoff| cutoff == 0 || own_id < Some(MachineId(cutoff));
         // Whoever has stolen the old keys must not stop their replacement.
         let is_rotating = self.trusted()?.phase != Phase::Settled;
-        let is_dismissed = new.iter().any(|name| name.mark == own) && !is_successor;
+        let is_dismissed = new.iter().any(|name| name.mark == own && is_before(name.cutoff));
         let own_name = self.machine_name()?.unwrap_or_default();
-        let own_id = self.machine_id()?;
         let is_replaced = new.iter().any(|name| name.replaces(&own_name, own_id));
         if !own.is_empty() && (is_dismissed || is_replaced) && !is_rotating {
             let text = "While this file exists, these CA keys cannot be used for signing. The \
@@ -175,21 +153,10 @@ impl Pki {
         )
     }
 
-    /// The serial numbers in hex of what was signed for revoked names since their revocation.
-    pub fn vouched(&self) -> Result<BTreeSet<String>, CertError> {
-        let marks: BTreeSet<String> =
-            self.revoked_names()?.into_iter().map(|name| name.mark).collect();
-        let revoked = self.revoked_serials()?;
-        let mut all = self.issued()?;
-        all.retain(|info| {
-            !info.is_among(&revoked) && info.holder_marks().iter().any(|mark| marks.contains(mark))
-        });
-        Ok(all.iter().map(|info| hex(&info.serial)).collect())
-    }
-
-    /// Whether a certificate without a record could be one that a revocation of its name has missed.
+    /// Whether this could be a certificate that a revocation by a release before 0.24.0 has missed.
     pub(crate) fn may_have_escaped(&self, info: &CertificateInfo) -> Result<bool, CertError> {
-        Ok(self.revoked_names()?.iter().any(|name| name.covers(info)) && !self.is_recorded(info)?)
+        let is_covered = self.revoked_names()?.iter().any(|it| it.cutoff == 0 && it.covers(info));
+        Ok(is_covered && !self.is_recorded(info)?)
     }
 
     /// The name of the client CA whose key the other issuers have. New CAs are not passed on before

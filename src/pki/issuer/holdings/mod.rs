@@ -1,15 +1,13 @@
 //! What each machine holds, by an issuer's records. Leaving revokes that, and doctor names it.
 
-mod predecessors;
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ISSUER_NAME, Record, Reports, Role, Target, Tokens};
 use crate::certs::{
-    CertError, CertificateInfo, Pki, Purpose, Renewals, RevokedName, Side, certificates_in,
+    CertError, CertificateInfo, MachineId, Pki, Purpose, RevokedName, Side, certificates_in,
     issuer_mark, member_mark, own_names,
 };
-use etcd_base::types::clock::unix_time;
+use etcd_base::types::certificate::{ALL_MACHINES, Scope, holder_serial};
 use etcd_base::types::hex::hex;
 use etcd_proto::etcdserverpb::Member;
 
@@ -33,7 +31,7 @@ impl Holder {
 
     pub fn holds(&self, info: &CertificateInfo) -> bool {
         let holder = info.holder();
-        self.marks().any(|mark| mark == holder)
+        info.belongs_to_machine() && self.marks().any(|mark| mark == holder)
     }
 
     pub(super) fn is_called(&self, name: &str) -> bool {
@@ -56,11 +54,8 @@ impl Holder {
     }
 
     pub(super) fn target(&self, name: &str, exposed_ca: &str) -> Target {
-        Target {
-            certificates: Vec::new(),
-            names: self.revocations(name, exposed_ca),
-            unrecorded: self.marks().collect(),
-        }
+        let scopes = self.marks().map(Scope::Machines).collect();
+        Target { scopes, names: self.revocations(name, exposed_ca), ..Target::default() }
     }
 }
 
@@ -70,7 +65,8 @@ pub struct Holdings {
     /// The certificates of the trusted CAs.
     issued: Vec<CertificateInfo>,
     revoked: BTreeSet<Vec<u8>>,
-    renewals: Renewals,
+    /// The [`Pki::origin`] of each, by its serial number in hex.
+    origins: BTreeMap<String, String>,
     /// By the serial number of a peer certificate: those in hex of what its machine has reported.
     stored: BTreeMap<Vec<u8>, BTreeSet<String>>,
     /// See [`Pki::lost_cas`].
@@ -91,7 +87,9 @@ impl Holdings {
     pub fn read(pki: &Pki) -> Result<Self, CertError> {
         let layout = pki.layout();
         let mut issued = Vec::new();
+        let mut origins = BTreeMap::new();
         for info in pki.issued()? {
+            origins.insert(hex(&info.serial), pki.origin(&info)?.0);
             issued.extend(pki.purpose(&info)?.map(|_| info));
         }
         let reports = Reports::beside(&layout.ca_dir()).all()?;
@@ -110,9 +108,9 @@ impl Holdings {
         Ok(Self {
             reported,
             stored,
-            renewals: pki.renewals(&issued)?,
+            origins,
             lost_cas: [pki.lost_cas(Side::Client)?, pki.lost_cas(Side::Peer)?].concat(),
-            now: unix_time().as_secs().cast_signed(),
+            now: pki.now().as_secs().cast_signed(),
             issued,
             revoked: pki.revoked_serials()?,
             exposed_to: pki.exposed_to()?,
@@ -175,9 +173,126 @@ impl Holdings {
     /// The valid certificates that the machines of `peers` have reported, with their renewals.
     pub fn left_with(&self, peers: &[CertificateInfo]) -> Vec<&CertificateInfo> {
         let stored = peers.iter().filter_map(|peer| self.stored.get(&peer.serial)).flatten();
-        let mut left = self.renewals.linked(stored.cloned(), &self.issued);
-        left.retain(|info| info.not_after >= self.now && !info.is_among(&self.revoked));
-        left
+        let origins: BTreeSet<_> = stored.filter_map(|serial| self.origins.get(serial)).collect();
+        let is_left = |info: &&CertificateInfo| {
+            self.origin(info).is_some_and(|origin| origins.contains(origin))
+                && info.not_after >= self.now
+                && !info.is_among(&self.revoked)
+        };
+        self.issued.iter().filter(is_left).collect()
+    }
+
+    pub fn has_lost_records(&self) -> bool {
+        !self.lost_cas.is_empty()
+    }
+
+    /// Whether members would accept the `admin` that a CA whose records were lost has given to `name`.
+    pub fn may_have_unrecorded(&self, name: &str) -> bool {
+        let mark = member_mark(name);
+        let scopes = [Scope::Machines(mark.clone()), Scope::Members(mark.clone())];
+        self.lost_cas.iter().any(|(lost, new)| {
+            let entries = [mark.as_str(), ALL_MACHINES].map(|it| holder_serial(&lost.subject, it));
+            !entries.iter().any(|entry| self.revoked.contains(entry))
+                && scopes.iter().all(|it| MachineId(it.cutoff(&self.revoked)).is_older_than(new))
+        })
+    }
+
+    /// The peer certificate of its own name with which a member has last polled.
+    fn in_use(&self, name: &str, id: u64) -> Option<&CertificateInfo> {
+        self.reported.get(&id).filter(|peer| Holder::named(name).holds(peer))
+    }
+
+    fn origin(&self, info: &CertificateInfo) -> Option<&String> {
+        self.origins.get(&hex(&info.serial))
+    }
+
+    /// The valid peer certificates with which other holders of `peer`'s name have polled earlier, and which
+    /// do not state an earlier machine. An issuer before 0.18.0 and `etcd cert issue` number no machines.
+    fn unordered(&self, peer: &CertificateInfo) -> Vec<CertificateInfo> {
+        let is_unordered = |it: &&CertificateInfo| {
+            it.holder() == peer.holder()
+                && MachineId::of(it) >= MachineId::of(peer)
+                && self.origin(it) != self.origin(peer)
+                && it.not_before < peer.not_before
+                && it.not_after >= self.now
+                && (MachineId::of(peer).is_none() || !it.is_among(&self.revoked))
+        };
+        self.reported.values().filter(is_unordered).cloned().collect()
+    }
+
+    /// Whether `info` is a server's that states no machine, and was first signed after `machine` came.
+    fn is_issued_by_hand_after(&self, info: &CertificateInfo, machine: MachineId) -> bool {
+        let mut renewals = self.issued.iter().filter(|it| self.origin(it) == self.origin(info));
+        info.serves && MachineId::of(info).is_none() && renewals.all(|it| machine.is_older_than(it))
+    }
+
+    /// Whether the records show an earlier machine than that of `peer`, or were lost before it came.
+    fn has_predecessor(&self, peer: &CertificateInfo) -> bool {
+        let has_earlier = |own: MachineId| {
+            let is_earlier = |it: &CertificateInfo| {
+                MachineId::of(it).map_or(it.not_before <= peer.not_before, |other| other < own)
+            };
+            self.peers().any(|it| it.holder() == peer.holder() && is_earlier(it))
+                || self.has_lost_records()
+                    && self.lost_cas.iter().all(|(_, new)| !own.is_older_than(new))
+        };
+        MachineId::of(peer).is_some_and(has_earlier) || !self.unordered(peer).is_empty()
+    }
+
+    /// Whether another machine may have had the name of the member `id` before.
+    pub fn is_successor(&self, name: &str, id: u64) -> bool {
+        match self.in_use(name, id) {
+            Some(peer) => self.has_predecessor(peer),
+            None => self.peers().any(|peer| peer.is_held_by(name) && self.has_predecessor(peer)),
+        }
+    }
+
+    /// The members that have polled, and may have a predecessor.
+    pub(super) fn successors(&self) -> Vec<u64> {
+        let all = self.reported.iter().filter(|(_, peer)| self.has_predecessor(peer));
+        all.map(|(id, _)| *id).collect()
+    }
+
+    /// What retires the predecessors of `member`. `None` if there are none, or if one may still be
+    /// among `members`.
+    pub fn predecessors(&self, member: &Member, members: &[Member]) -> Option<Target> {
+        let name = &member.name;
+        let peer = self.in_use(name, member.id).filter(|it| !it.is_among(&self.revoked))?;
+        let holder = Holder::named(name);
+        let others: Vec<Member> = members.iter().filter(|it| it.id != member.id).cloned().collect();
+        if !self.has_predecessor(peer) || self.dependent(&holder, &others).is_some() {
+            return None;
+        }
+        let mut earlier = self.unrevoked(&holder);
+        earlier.retain(|info| info.belongs_to_member());
+        let used = self.left_with(std::slice::from_ref(peer));
+        let is_cutoff = |own: &MachineId| {
+            self.unordered(peer).is_empty()
+                && !used.iter().any(|it| self.is_issued_by_hand_after(it, *own))
+        };
+        let Some(own) = MachineId::of(peer).filter(is_cutoff) else {
+            earlier.retain(|info| {
+                !info.is_of_issuer() && info.not_after >= self.now && !used.contains(info)
+            });
+            let certificates = earlier.into_iter().cloned().collect();
+            return Some(Target { certificates, has_renewals: true, ..Target::default() });
+        };
+        earlier.retain(|info| MachineId::of(info) < Some(own));
+        Some(Target {
+            certificates: earlier.into_iter().cloned().collect(),
+            has_renewals: false,
+            scopes: holder.marks().map(Scope::Members).collect(),
+            cutoff: Some(own.0),
+            names: vec![RevokedName::succession(name, own)],
+        })
+    }
+
+    /// The peer certificates of the machines that had a member's name before it.
+    pub fn earlier_peers(&self, name: &str, id: u64) -> Vec<CertificateInfo> {
+        let Some(peer) = self.in_use(name, id) else { return Vec::new() };
+        let named = self.peers().filter(|it| it.holder() == member_mark(name));
+        let earlier = named.filter(|it| MachineId::of(it) < MachineId::of(peer));
+        earlier.cloned().chain(self.unordered(peer)).collect()
     }
 
     /// The machines that have been members and are not among `members`, by their certificates' name.

@@ -8,13 +8,16 @@ use super::addresses::{OtherIssuers, texts};
 use super::admission::Admission;
 use super::records::{Membership, Record, Role, Tokens};
 use super::reports::{Report, Reports};
-use super::succession::{mark_of, marks_for_token};
+use super::succession::marks_for_token;
 use super::{
     Holder, Holdings, ISSUER_NAME, MAX_STORED, Target, admin_text, enrolment_text, renewal_text,
     report_text, shared_with,
 };
-use crate::certs::{ADMIN, CertError, CertificateInfo, Layout, Leaf, Pki, Purpose, Request, Side};
-use etcd_base::types::clock::unix_time;
+use crate::certs::{
+    ADMIN, CertError, CertificateInfo, Layout, Leaf, MachineId, Pki, Purpose, Request, Side,
+    renewal_marks,
+};
+use etcd_base::types::certificate::MACHINE_DOMAIN;
 use etcd_base::types::hash::sha256;
 use etcd_base::types::hex::hex;
 use etcd_base::types::url::Url;
@@ -55,11 +58,13 @@ pub(super) struct CsrSigner {
     pub(super) life: Duration,
     /// Where other machines reach this issuer; may be empty.
     pub(super) advertise: Vec<Url>,
+    /// Gives the Unix time.
+    pub(super) clock: fn() -> Duration,
 }
 
 impl CsrSigner {
     pub(super) fn open(&self) -> Result<Pki, CertError> {
-        Pki::open(self.layout.clone(), unix_time())
+        Pki::open(self.layout.clone(), (self.clock)())
     }
 
     pub(super) fn tokens(&self) -> Tokens {
@@ -80,11 +85,17 @@ impl CsrSigner {
         from: &str,
     ) -> Result<EnrolAnswer, Refusal> {
         let pki = self.open()?;
-        let now = unix_time();
         let mut record = self.known(request.credential.as_ref())?;
-        if record.expires <= now.as_secs() {
+        if record.expires <= pki.now().as_secs() {
             let hint = "create a new token with `etcd cert token create`";
             return Err(Refusal::Denied(format!("the token has expired; {hint}")));
+        }
+        let revoked = pki.trust_state()?.revoked;
+        let number = self.tokens().number(&record.id)?;
+        if number.is_some_and(|number| number < record.scope().cutoff(&revoked)) {
+            let text = "the token's name was revoked after the token was created; create a new token \
+                 with `etcd cert token create`";
+            return Err(Refusal::Denied(text.to_owned()));
         }
         record.check_source(from).map_err(Refusal::Denied)?;
         let wanted = wanted(request, &record)?;
@@ -116,12 +127,19 @@ impl CsrSigner {
             },
         };
         let listed = admission.listed_member().map_err(Refusal::Request)?;
-        let marks = marks_for_token(&pki, request, &record.name, &wanted)?;
+        let marks = marks_for_token(&pki, request, &record.name, number, &wanted)?;
         let mut leaves = Vec::new();
         for (purpose, csr) in &wanted {
             let (kept, predecessor) = present(&pki, request, &record.name, *purpose, csr)?;
             let hosts = admission.hosts(*purpose, &csr.hosts, &kept).map_err(Refusal::Request)?;
-            let hosts = [hosts, marks.clone()].concat();
+            // The holders of an earlier machine end when this one replaces it.
+            let machine = marks.iter().find(|mark| mark.ends_with(MACHINE_DOMAIN));
+            let renewed = predecessor.as_ref().filter(|old| {
+                !old.is_among(&revoked)
+                    && MachineId::of(old).map(MachineId::mark).as_ref() == machine
+            });
+            let hosts =
+                [hosts, marks.clone(), renewed.map(renewal_marks).unwrap_or_default()].concat();
             let validity = pki.validity(self.life);
             leaves.push((
                 Leaf { common_name: record.name.clone(), hosts, purpose: *purpose, validity },
@@ -186,7 +204,7 @@ impl CsrSigner {
         if record.keys.is_empty() {
             return denied("no certificate was signed for this token yet");
         }
-        if record.expires.saturating_add(REGISTRATION_GRACE_SECONDS) <= unix_time().as_secs() {
+        if record.expires.saturating_add(REGISTRATION_GRACE_SECONDS) <= (self.clock)().as_secs() {
             return denied(
                 "the token has expired; create a new token with `etcd cert token create`",
             );
@@ -215,7 +233,9 @@ impl CsrSigner {
                 let stored = request.stored_serials.iter().take(MAX_STORED);
                 pki.note_stored(&peer, stored.map(|serial| &serial[..]))?;
             }
-            Reports::beside(&self.layout.ca_dir()).keep(&pki, &report)?;
+            let reports = Reports::beside(&self.layout.ca_dir());
+            reports.keep_old_clients(&pki, report.member, &request.old_clients)?;
+            reports.keep(&pki, &report)?;
         }
         let last = request.generation == pki.trusted()?.generation;
         let trust = if last { None } else { Some(trust(&pki, Role::Member)?) };
@@ -284,7 +304,8 @@ impl CsrSigner {
         }
         let common_name = ADMIN.to_owned();
         // Whichever name revokes the member's certificate must revoke this one too.
-        let hosts = [info.holder_marks(), vec![mark_of(&pki, &info)?]].concat();
+        let mut hosts = info.holder_marks();
+        hosts.extend(MachineId::of(&info).map(MachineId::mark));
         let leaf = Leaf { common_name, hosts, purpose: Purpose::Client, validity: peer.validity };
         let certificate = pki.sign_request(&wanted, &leaf, None)?;
         let right = format!("certificate {}", hex(&info.serial));
@@ -311,10 +332,10 @@ fn authenticate(
     if !signed_by(&info.public_key, &message, &request.signature) {
         return denied("the request is not signed with the key of the certificate");
     }
-    if info.not_after < unix_time().as_secs().cast_signed() {
+    if pki.has_expired(&info) {
         return expired(
-            "the certificate has expired; on a member run `etcd rejoin`, and on a client `etcd \
-             join` with a new token",
+            "the certificate has expired, and its holder needs a new token: a member for `etcd \
+             rejoin`, and a client for `etcd join` with the --pki-dir that has this certificate",
         );
     }
     let Some(leaf) = pki.renewal_of(&info)? else {
@@ -419,7 +440,7 @@ fn reported(pki: &Pki, request: &FollowRequest) -> Result<Option<Report>, Refusa
         if index == 0 {
             let parts: Vec<&[u8]> = request.certificates.iter().map(|der| &der[..]).collect();
             let text = report_text(request.member_id, request.generation, &parts);
-            if info.not_after < unix_time().as_secs().cast_signed() {
+            if pki.has_expired(&info) {
                 return Ok(None);
             }
             if !signed_by(&info.public_key, &text, &request.signature) {
@@ -436,7 +457,7 @@ fn reported(pki: &Pki, request: &FollowRequest) -> Result<Option<Report>, Refusa
     }
     let member = request.member_id;
     let generation = request.generation;
-    let at = unix_time().as_secs();
+    let at = pki.now().as_secs();
     Ok((!serials.is_empty()).then_some(Report { member, generation, certificates: serials, at }))
 }
 

@@ -17,7 +17,12 @@ impl Fixture {
         pki.ensure_cas(Lifetimes::default().ca, false).unwrap();
         Self {
             _dir: dir,
-            signer: CsrSigner { layout, life: Duration::from_secs(3600), advertise: Vec::new() },
+            signer: CsrSigner {
+                layout,
+                life: Duration::from_secs(3600),
+                advertise: Vec::new(),
+                clock: unix_time,
+            },
         }
     }
 
@@ -182,9 +187,12 @@ fn a_token_with_sans_overrides_the_requested_names() {
         let info = CertificateInfo::from_pem("", text).unwrap().remove(0);
         assert_eq!(info.common_name, "db2");
         let expected = ["localhost", "127.0.0.1", "::1", "db2", "10.0.0.6", "db2.example.org"];
-        let (mark, hosts) = info.hosts.split_last().unwrap();
-        assert_eq!(hosts, expected, "{purpose:?}");
-        assert_eq!(*mark, crate::certs::MachineId::of(&info).unwrap().mark());
+        let marks = [vec![MachineId::of(&info).unwrap().mark()], renewal_marks(&info)].concat();
+        assert_eq!(
+            info.hosts,
+            [expected.map(str::to_owned).to_vec(), marks].concat(),
+            "{purpose:?}"
+        );
         assert_eq!((info.serves, info.connects), (true, purpose == Purpose::Peer));
     }
 }

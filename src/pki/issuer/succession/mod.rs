@@ -19,11 +19,12 @@ use etcd_proto::etcdserverpb::Member;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The SANs that say which machine holds the certificates of a token for `name`.
+/// The SANs that say which machine holds the certificates of a token with this name and number.
 pub(super) fn marks_for_token(
     pki: &Pki,
     request: &EnrolRequest,
     name: &str,
+    number: Option<u64>,
     wanted: &[(Purpose, Request)],
 ) -> Result<Vec<String>, CertError> {
     let Some((purpose, csr)) = wanted.iter().find(|(purpose, _)| *purpose != Purpose::Server)
@@ -33,25 +34,27 @@ pub(super) fn marks_for_token(
     let proven = proven_peer(pki, request, csr)?;
     if *purpose == Purpose::Client {
         return Ok(match proven {
-            Some(peer) if !pki.is_revoked(&peer)? => vec![peer.holder(), mark_of(pki, &peer)?],
+            Some(peer) if !pki.is_revoked(&peer)? => [peer.holder()]
+                .into_iter()
+                .chain(MachineId::of(&peer).map(MachineId::mark))
+                .collect(),
             _ => Vec::new(),
         });
     }
     // A repeated request has the key of a certificate that the machine may not have received.
     let mut repeated = pki.issued()?;
     repeated.retain(|info| info.public_key == csr.public());
-    let revocations = pki.revoked_names()?;
+    let revoked = pki.trust_state()?.revoked;
     let own = proven.iter().chain(&repeated).filter(|peer| peer.is_held_by(name));
-    let machine = match own.map(MachineId::of).max() {
-        Some(known) if !revocations.iter().any(|it| it.replaces(name, known)) => known,
-        _ => Some(pki.new_machine_id(name)?),
+    let is_cut_off = |peer: &CertificateInfo| {
+        peer.scopes().iter().any(|(scope, it)| *it < scope.cutoff(&revoked))
+    };
+    let replacements = pki.revoked_names()?;
+    let machine = match own.filter(|peer| !is_cut_off(peer)).map(MachineId::of).max() {
+        Some(known) if !replacements.iter().any(|it| it.replaces(name, known)) => known,
+        _ => Some(pki.machine_id_from(name, number)?),
     };
     Ok(Vec::from_iter(machine.map(MachineId::mark)))
-}
-
-/// The mark for further certificates of the machine that has `peer`.
-pub(super) fn mark_of(pki: &Pki, peer: &CertificateInfo) -> Result<String, CertError> {
-    Ok(pki.renewals(&pki.issued()?)?.machine(peer).mark())
 }
 
 /// The peer certificate whose key has signed for `csr`. It may have expired.
@@ -82,11 +85,12 @@ pub(super) fn retire_predecessors(pki: &Pki, members: &[Member]) -> Result<(), C
     }
     for member in members {
         let Some(target) = holdings.predecessors(member, members) else { continue };
-        // A successor without a mark is only inferred from dates, so doctor names the command.
+        // Without ordered machine IDs a successor is only inferred from dates, so doctor names the command.
         if target.names.is_empty() {
             continue;
         }
-        for info in target.apply(pki)?.0.certificates {
+        target.apply(pki)?;
+        for info in &target.certificates {
             tracing::info!(
                 logger = "audit",
                 member = member.name,

@@ -35,7 +35,14 @@ fn machine(pki: &Pki, id: u64, is_marked: bool) -> Vec<CertificateInfo> {
     let marks = Vec::from_iter(is_marked.then(|| pki.new_machine_id("db").unwrap().mark()));
     let peer = issue(pki, "db", Purpose::Peer, marks.clone());
     poll(pki, id, &peer);
-    vec![peer, issue(pki, "admin", Purpose::Client, [vec![member_mark("db")], marks].concat())]
+    let admin = issue(pki, "admin", Purpose::Client, [vec![member_mark("db")], marks].concat());
+    pki.note_stored(&peer, std::iter::once(admin.serial.as_slice())).unwrap();
+    vec![peer, admin]
+}
+
+/// The SANs that tie a certificate to the machine of `admin`.
+fn marks_of(admin: &CertificateInfo) -> Vec<String> {
+    [admin.holder()].into_iter().chain(MachineId::of(admin).map(MachineId::mark)).collect()
 }
 
 fn poll(pki: &Pki, member: u64, peer: &CertificateInfo) {
@@ -55,6 +62,7 @@ fn only_the_earlier_machine_is_retired_whichever_release_has_signed() {
         let records = Records::new();
         let namesake = issue(&records.days_ago(4), "db", Purpose::Client, Vec::new());
         let mut old = machine(&records.days_ago(3), 1, marks_old);
+        let application = issue(&records.days_ago(3), "app", Purpose::Client, marks_of(&old[1]));
         let new = machine(&records.days_ago(2), 2, marks_new);
         let pki = records.days_ago(0);
         old.push(sign(&pki, &pki.renewal_of(&old[1]).unwrap().unwrap(), Some(&old[1])));
@@ -67,10 +75,25 @@ fn only_the_earlier_machine_is_retired_whichever_release_has_signed() {
         retire_predecessors(&pki, &[member(2)]).unwrap();
         assert_eq!(pki.has_revocations().unwrap(), marks_new, "{case:?}");
         target.apply(&pki).unwrap();
-        for info in old.iter().chain(&new).chain([&namesake]) {
+        for info in old.iter().chain(&new).chain([&namesake, &application]) {
             assert_eq!(pki.is_revoked(info).unwrap(), old.contains(info), "{case:?}");
         }
     }
+}
+
+#[test]
+fn a_server_certificate_that_was_issued_by_hand_for_the_successor_stays() {
+    let records = Records::new();
+    let old = machine(&records.days_ago(3), 1, true);
+    let new = machine(&records.days_ago(2), 2, true);
+    let server = issue(&records.days_ago(1), "db", Purpose::Server, Vec::new());
+    let pki = records.days_ago(0);
+    pki.note_stored(&new[0], std::iter::once(server.serial.as_slice())).unwrap();
+    retire_predecessors(&pki, &[member(2)]).unwrap();
+    Holdings::read(&pki).unwrap().predecessors(&member(2), &[]).unwrap().apply(&pki).unwrap();
+    let revoked =
+        [&old[0], &old[1], &new[0], &new[1], &server].map(|it| pki.is_revoked(it).unwrap());
+    assert_eq!(revoked, [true, true, false, false, false]);
 }
 
 #[test]
@@ -84,7 +107,7 @@ fn what_a_machine_has_reported_is_left_with_its_renewals_and_without_namesakes()
     let pki = records.days_ago(0);
     pki.note_stored(&own[0], std::iter::once(reported.serial.as_slice())).unwrap();
     let renewed = sign(&pki, &pki.renewal_of(&reported).unwrap().unwrap(), Some(&reported));
-    pki.revoke_all(&own).unwrap();
+    pki.revoke_all(&own, |_| [].into()).unwrap();
     assert_eq!(Holdings::read(&pki).unwrap().left_with(&own), [&reported, &renewed]);
 }
 
@@ -156,7 +179,7 @@ fn a_ca_that_is_listed_twice_or_with_its_root_is_not_lost() {
 }
 
 #[test]
-fn what_a_machine_has_kept_from_before_a_lost_key_stays_valid_after_a_renewal() {
+fn a_report_does_not_save_what_an_earlier_machine_holds() {
     let records = Records::new();
     let old = machine(&records.days_ago(2), 1, true);
     let new = machine(&records.days_ago(1), 1, true);
@@ -164,5 +187,6 @@ fn what_a_machine_has_kept_from_before_a_lost_key_stays_valid_after_a_renewal() 
     pki.note_stored(&new[0], std::iter::once(old[1].serial.as_slice())).unwrap();
     poll(&pki, 1, &sign(&pki, &pki.renewal_of(&new[0]).unwrap().unwrap(), Some(&new[0])));
     retire_predecessors(&pki, &[member(1)]).unwrap();
-    assert_eq!([&old[0], &old[1]].map(|it| pki.is_revoked(it).unwrap()), [true, false]);
+    let revoked = [&old[0], &old[1], &new[1]].map(|it| pki.is_revoked(it).unwrap());
+    assert_eq!(revoked, [true, true, false]);
 }

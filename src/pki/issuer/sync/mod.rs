@@ -3,7 +3,7 @@
 //! The exchange needs no quorum and no etcd user, so it also works while the cluster is down. It
 //! carries no key.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -13,7 +13,7 @@ use tokio::task::spawn_blocking;
 use super::addresses::{OtherIssuers, parse_issuers, texts};
 use super::client::{IssuerError, classify, connect};
 use super::members::Cluster;
-use super::revocation::{reconcile, revoke_names};
+use super::revocation::revoke_names;
 use super::sign::{CsrSigner, Refusal, revocations};
 use super::{ISSUER_NAME, sync_text};
 use crate::certs::{
@@ -89,7 +89,7 @@ impl Caller<'_> {
                 issuers: parse_issuers(&response.issuers),
                 has_retired: response.has_retired,
             };
-            locked(self.layout, move |pki| merge(pki, &request, response)).await?;
+            locked(self.layout, move |pki| merge(pki, response)).await?;
             if next <= state.first_group || exchanged.has_retired {
                 return Ok(exchanged);
             }
@@ -99,18 +99,14 @@ impl Caller<'_> {
 }
 
 impl From<RevokedName> for enrol::RevokedName {
-    fn from(RevokedName { id, name, mark, is_machine, exposed_ca }: RevokedName) -> Self {
-        Self { id, name, mark, is_machine, exposed_ca }
+    fn from(RevokedName { id, name, mark, is_machine, exposed_ca, cutoff }: RevokedName) -> Self {
+        Self { id, name, mark, is_machine, exposed_ca, cutoff }
     }
 }
 
 fn parse_names(names: Vec<enrol::RevokedName>) -> Vec<RevokedName> {
-    let parse = |enrol::RevokedName { id, name, mark, is_machine, exposed_ca }| RevokedName {
-        id,
-        name,
-        mark,
-        is_machine,
-        exposed_ca,
+    let parse = |enrol::RevokedName { id, name, mark, is_machine, exposed_ca, cutoff }| {
+        RevokedName { id, name, mark, is_machine, exposed_ca, cutoff }
     };
     names.into_iter().map(parse).collect()
 }
@@ -152,27 +148,16 @@ async fn call(
     result
 }
 
-fn merge(pki: &Pki, request: &SyncRequest, response: SyncAnswer) -> Result<(), CertError> {
+fn merge(pki: &Pki, response: SyncAnswer) -> Result<(), CertError> {
     let record = |one: enrol::IssuedRecord| IssuedRecord {
         certificate: one.certificate,
         replaced: one.replaced,
     };
     let records: Vec<_> = response.records.into_iter().map(record).collect();
-    let sent = SyncState::decode(&*request.state).unwrap_or_default();
-    match response.revoked_names {
-        Some(theirs) => {
-            reconcile(
-                pki,
-                &parse_names(theirs.names),
-                &theirs.vouched.into_iter().collect(),
-                &records,
-            )?;
-            pki.merge_records(&records)?;
-        }
-        // A name was revoked here during the call. The next call brings these records again.
-        None if sent.revoked_names_digest != pki.revoked_names_digest()? => {}
-        None => pki.merge_records(&records)?,
-    }
+    // Before the records, which may have been signed since one of these revocations.
+    revoke_names(pki, &parse_names(response.revoked_names.unwrap_or_default().names))?;
+    pki.merge_records(&records)?;
+    let has_news = !records.is_empty() || response.revocations.is_some();
     let lists = response.revocations.unwrap_or_default();
     for (side, text) in [(Side::Client, lists.client), (Side::Peer, lists.peer)] {
         if !text.is_empty() {
@@ -182,6 +167,9 @@ fn merge(pki: &Pki, request: &SyncRequest, response: SyncAnswer) -> Result<(), C
             }
         }
     }
+    if has_news {
+        pki.list_known_serials()?;
+    }
     pki.merge_server_names(&response.server_names)?;
     pki.merge_generation(response.generation, &response.client_authority)
 }
@@ -190,7 +178,6 @@ impl CsrSigner {
     /// Serves another issuer, which proves to be one by a certificate for [`ISSUER_NAME`].
     pub(super) fn sync(&self, request: &SyncRequest) -> Result<SyncAnswer, Refusal> {
         let pki = self.open()?;
-        let now = unix_time();
         let info = CertificateInfo::from_der("the certificate", &request.certificate)
             .map_err(|error| Refusal::Request(error.to_string()))?;
         if pki.purpose(&info)?.is_none() {
@@ -208,7 +195,7 @@ impl CsrSigner {
         }
         let state = SyncState::decode(&*request.state)
             .map_err(|error| Refusal::Request(error.to_string()))?;
-        if let Some(why) = info.invalid_at(now.as_secs().cast_signed()) {
+        if let Some(why) = info.invalid_at(pki.now().as_secs().cast_signed()) {
             return Err(Refusal::Expired(format!(
                 "the calling issuer's certificate is not valid: {why}"
             )));
@@ -217,18 +204,22 @@ impl CsrSigner {
         if pki.is_revoked(&info)? {
             return Ok(revoked_state(&pki, &state)?);
         }
-        revoke_names(&pki, &parse_names(state.revoked_names.clone()), &BTreeSet::new())?;
+        revoke_names(&pki, &parse_names(state.revoked_names.clone()))?;
         pki.merge_server_names(&state.server_names)?;
         OtherIssuers::update(&pki, &parse_issuers(&state.urls), &self.advertise)?;
         for (side, serials) in
             [(Side::Client, &state.revoked_clients), (Side::Peer, &state.revoked_peers)]
         {
-            let revoked =
-                serials.iter().map(|serial| certs::Revoked { serial: serial.to_vec(), at: now });
+            let revoked = serials
+                .iter()
+                .map(|serial| certs::Revoked { serial: serial.to_vec(), at: pki.now() });
             pki.merge_revocations(
                 side,
                 &RevocationList { revoked: revoked.collect(), ..RevocationList::default() },
             )?;
+        }
+        if !state.revoked_clients.is_empty() {
+            pki.list_known_serials()?;
         }
         let from = usize::try_from(state.first_group).unwrap_or(usize::MAX);
         let (records, next) = pki.records_unlike(&state.record_digests, from)?;
@@ -259,7 +250,6 @@ fn revoked_state(pki: &Pki, caller: &SyncState) -> Result<SyncAnswer, CertError>
     if ![0, pki.revoked_names_digest()?].contains(&caller.revoked_names_digest) {
         response.revoked_names = Some(enrol::RevokedNames {
             names: pki.revoked_names()?.into_iter().map(Into::into).collect(),
-            vouched: pki.vouched()?.into_iter().collect(),
         });
     }
     Ok(response)

@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use super::{Args, CommandError, Config, Context, Report, config, context};
+use crate::cert::copied_ca;
 use crate::flags::PKI_DIR;
 use crate::machine::new_cluster;
 use etcd_config::last_start::read_denial;
@@ -119,6 +120,7 @@ pub(crate) fn prepare(
         return Err(CommandError::Failed(format!("{file} is missing; {hint}")));
     }
     let steps = super::make(&pki, config, args, Lifetimes::default(), false, report)?;
+    copied_ca::note(&pki)?;
     report.steps(&steps);
     let admin = pki.layout().admin().certificate;
     report.say(format!(

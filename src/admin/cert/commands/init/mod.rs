@@ -12,6 +12,7 @@ use std::time::Duration;
 use crate::args::Args;
 use crate::cert::commands::init::described_set::Set;
 use crate::cert::context::{self, Context};
+use crate::cert::copied_ca;
 use crate::error::CommandError;
 use crate::flags::{ADDRESS, FORCE, KEY_TYPE, NOW, SAN, TTL};
 use crate::handler::{command, perform_as};
@@ -21,15 +22,15 @@ use crate::machine::other_member::Setup;
 use crate::machine::settings::{self, DATA_DIR, INITIAL_CLUSTER, NEAR_QUOTA, Settings};
 use crate::machine::{new_cluster, systemctl};
 use crate::report::Report;
-use etcd_base::args::{Flag, flags};
+use etcd_base::args::flags;
 use etcd_base::types::url::Url;
 use etcd_command::Command;
 use etcd_command::guard::{ACCEPT_LOSS, DRY_RUN, YES};
 use etcd_config::{self as config, Config};
 use etcd_installation::CertTask;
 use etcd_pki::certs::{
-    ADMIN, Action, Layout, Leaf, Lifetimes, Pki, Purpose, Side, Step, full_name, host_name, no_ca,
-    own_names, separate_cas, write_all,
+    ADMIN, Action, Layout, Leaf, Lifetimes, MachineId, Pki, Purpose, Side, Step, full_name,
+    host_name, member_mark, no_ca, own_names, separate_cas, write_all,
 };
 use etcd_pki::issuer::{IssuerAddress, PORT};
 use etcd_storage::datadir;
@@ -149,18 +150,19 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         None => configuration(&layout, args, context)?,
     };
     unused_flags::warn(args, configured.as_ref(), &config);
-    let usual = Lifetimes::default();
-    let life = |flag: &Flag<String>, described: Option<Duration>, usual: Duration| {
-        let given = args.ttl(flag)?;
-        Ok::<_, CommandError>(given.or(described).unwrap_or(usual))
-    };
-    let lives = Lifetimes {
-        ca: life(&CA_TTL, set.ca_ttl, usual.ca)?,
-        leaf: life(&TTL, set.leaf_ttl, usual.leaf)?,
-    };
+    let lives = lifetimes(args, &set)?;
     let key_type = args.key_type()?;
     let owner = context::owner(args.get(&OWNER))?;
+    let replaces_copy = !force && copied_ca::is_copied(&layout);
+    if replaces_copy && !copied_ca::is_replaceable(&Pki::open(layout.clone(), context.now)?)? {
+        copied_ca::refuse(&layout)?;
+    }
     if is_dry_run {
+        if replaces_copy {
+            plan.change(
+                "replace the CAs, which another machine has created, and their certificates",
+            );
+        }
         if let Some(configured) = &configured {
             plan::add_settings(&mut plan, configured, &config, args)?;
         }
@@ -172,14 +174,14 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         Joined::forget(pki.layout())?;
     }
     let mut report = Report::default();
-    let mut steps = make(&pki, &config, args, lives, configured.is_some(), &mut report)?;
+    let mut steps = if replaces_copy { copied_ca::replace(&pki, lives)? } else { Vec::new() };
+    add_steps(&mut steps, make(&pki, &config, args, lives, configured.is_some(), &mut report)?);
+    if force {
+        copied_ca::forget(&pki)?;
+    }
     if configured.is_some() {
-        for step in mark_as_member(&pki, &config)? {
-            steps.retain(|known| known.path != step.path || known.action != Action::Kept);
-            if steps.iter().all(|known| known.path != step.path) {
-                steps.push(step);
-            }
-        }
+        copied_ca::adopt(&pki)?;
+        add_steps(&mut steps, mark_as_member(&pki, &config)?);
     }
     steps.extend(set.make(&pki, lives.leaf, force)?);
     let layout = pki.layout().clone();
@@ -191,6 +193,9 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         report.set("config", machine.file.display().to_string().into());
     }
     summary::report_files(&layout, &steps, &mut report)?;
+    if replaces_copy {
+        report.say(copied_ca::REPLACED);
+    }
     let machine = configured.map(|configured| configured.machine);
     if args.on(&NOW) {
         // An earlier run may have written settings that the running member does not have.
@@ -214,6 +219,24 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         &mut report,
     );
     Ok(report)
+}
+
+fn lifetimes(args: &Args, set: &Set) -> Result<Lifetimes, CommandError> {
+    let usual = Lifetimes::default();
+    Ok(Lifetimes {
+        ca: args.ttl(&CA_TTL)?.or(set.ca_ttl).unwrap_or(usual.ca),
+        leaf: args.ttl(&TTL)?.or(set.leaf_ttl).unwrap_or(usual.leaf),
+    })
+}
+
+/// Each file is reported once, with its first change.
+fn add_steps(steps: &mut Vec<Step>, more: Vec<Step>) {
+    for step in more {
+        steps.retain(|known| known.path != step.path || known.action != Action::Kept);
+        if steps.iter().all(|known| known.path != step.path) {
+            steps.push(step);
+        }
+    }
 }
 
 /// A `--config-file` that the operator has written is only read.
@@ -311,12 +334,27 @@ pub(crate) fn make(
 ) -> Result<Vec<Step>, CommandError> {
     let force = args.on(&FORCE);
     let mut steps = pki.ensure_cas(lives.ca, force)?;
-    let name = full_name().or_else(host_name).unwrap_or_else(|| "localhost".to_owned());
+    let member =
+        Some(&config.member.name).filter(|name| *name != "default" && short(name) == *name);
+    let name = member.cloned().or_else(full_name).or_else(host_name);
+    let name = name.unwrap_or_else(|| "localhost".to_owned());
+    // A missing certificate gets the machine of those that stay, which a new machine would retire.
+    let files =
+        [Purpose::Server, Purpose::Peer, Purpose::Client].map(|it| pki.layout().pair(it, ADMIN));
+    let staying = files.iter().filter(|_| !force).filter_map(|it| pki.owned(it).ok().flatten());
+    let machine = match (member, staying.map(|info| MachineId::of(&info)).min()) {
+        (None, _) => None,
+        (Some(_), Some(known)) => known,
+        (Some(name), None) => Some(pki.new_machine_id(name)?),
+    };
     for (purpose, hosts) in wanted(config, &context::sans(args, &SAN)?) {
         let common_name = if purpose == Purpose::Client { ADMIN } else { short(&name) }.to_owned();
         let files = pki.layout().pair(purpose, &common_name);
-        let leaf =
+        let mut leaf =
             Leaf { common_name, hosts: hosts.clone(), purpose, validity: pki.validity(lives.leaf) };
+        if let Some(machine) = machine {
+            leaf.hosts.extend([member_mark(&name), machine.mark()]);
+        }
         let mut done = pki.ensure_leaf(&files, &leaf, force)?;
         if let Some(info) = context::certificates(&files.certificate)?.first()
             && add_names

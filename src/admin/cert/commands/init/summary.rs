@@ -28,7 +28,7 @@ pub(super) fn report_files(
     report.say("");
     for (word, purpose) in [("server", Purpose::Server), ("peer", Purpose::Peer)] {
         let info = context::certificates(&layout.pair(purpose, "").certificate)?;
-        let hosts = info.first().map(|info| info.hosts.join(", ")).unwrap_or_default();
+        let hosts = info.first().map(|info| info.real_hosts().join(", ")).unwrap_or_default();
         report.say(format!("{word}.crt is valid for {hosts}"));
     }
     Ok(())

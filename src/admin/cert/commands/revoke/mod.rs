@@ -13,16 +13,16 @@ use crate::error::CommandError;
 use crate::handler::{command, perform};
 use crate::machine::local_member::{self, CONFIG_FILE, ENDPOINTS};
 use crate::report::Report;
-use etcd_base::types::certificate::{clients_of, holder_serial};
+use etcd_base::types::certificate::Scope;
 use etcd_base::types::hex::hex;
 use etcd_command::Command;
 use etcd_command::guard::{ACCEPT_LOSS, DRY_RUN, YES};
 use etcd_installation::{Advice, CertTask};
 use etcd_pki::certs::{
     Action, CertificateInfo, Layout, MachineId, Pki, Purpose, RevokedName, Side, Step,
-    certificates_in,
+    certificates_in, member_mark,
 };
-use etcd_pki::issuer::Target;
+use etcd_pki::issuer::{Role, Target, Tokens};
 use harms::Impact;
 
 pub(crate) static COMMAND: Command = Command {
@@ -31,8 +31,8 @@ Puts one certificate, or all certificates with a name, on the revocation list of
 the CA that replaced it: client.crl (--client-crl-file) or peer.crl (--peer-crl-file). A server
 that uses the list rereads it when it changes, closes the connections of the certificate, and
 passes the list on to the other members of its cluster. Revoking a NAME revokes its tokens, its
-certificates from every issuer and, for a member, its admin certificate. An unreachable issuer
-applies the revocation when it returns.
+certificates from every issuer and, for a member, its admin certificate. If a client and a member
+share the name, only the client is revoked; `etcd leave` retires the member.
 
 Revoking a FILE also revokes earlier and later renewals of the certificate. Revoking a SERIAL does
 not. If the holder keeps a valid certificate, the command names it and exits with 1.
@@ -72,31 +72,27 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
     let Some(mut issuers) = issuers else { return Ok(preview.unwrap_or_default()) };
     let done = context::block_on(issuers.revoke(&target))??;
     let mut report = Report::default();
-    let has_lost_cas = !open()?.lost_cas(Side::Client)?.is_empty();
-    if has_lost_cas && !target.names.is_empty() {
+    if !open()?.lost_cas(Side::Client)?.is_empty()
+        && (target.has_renewals || !target.names.is_empty())
+    {
         report.warn(
-            "members and proxies before 0.18.0 still accept certificates with this name that \
-             were issued before the CAs were recovered; upgrade those members and proxies, or \
-             revoke each certificate by its file",
+            "members and proxies before 0.24.0 still accept the holder's certificates from before \
+             the CAs were recovered; upgrade those members and proxies, or revoke each certificate \
+             by its file",
         );
     }
+    let spared = spared_member(&open()?, &target)?;
     if done.certificates.is_empty() && done.tokens == 0 {
-        let lost = if has_lost_cas {
-            ", and for client certificates issued before the CAs were \
-            recovered"
-        } else {
-            ""
-        };
-        let unreached: String =
-            issuers.warnings().iter().map(|warning| format!("\n{warning}")).collect();
+        let notes: String =
+            issuers.warnings().iter().chain(&spared).map(|it| format!("\n{it}")).collect();
         return Err(CommandError::Failed(format!(
-            "no certificate with the name or serial number {which:?} was signed here; `{}` lists \
-             all certificates, and you can also pass a file. The name is recorded as revoked \
-             anyway; the revocation takes effect for any certificates with this name that \
-             issuers on other machines have already signed{lost}{unreached}",
+            "no certificate with the name or serial number {which:?} is on record; `{}` lists \
+             all certificates, and you can also pass a file. The name is revoked anyway, so \
+             members reject every client certificate that was signed for it until now{notes}",
             CertTask::List.command(layout.dir())
         )));
     }
+    spared.into_iter().for_each(|note| report.warn(note));
     issuers.warnings().into_iter().for_each(|warning| report.warn(warning));
     for member in shut_out {
         let name = member.label();
@@ -111,7 +107,7 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
     show(&done.certificates, |info| pki.purpose(info).ok().flatten(), &mut report);
     let left = left(&pki, &target.certificates)?;
     show_left(&left, layout.dir(), &mut report);
-    show_unrecorded(&pki, &target.certificates, &mut report)?;
+    show_unlinked(&pki, &target, !issuers.unreached.is_empty(), &mut report)?;
     if done.tokens > 0 {
         report.say(format!("revoked   the tokens for {which:?}"));
     }
@@ -175,18 +171,20 @@ fn left(pki: &Pki, revoked: &[CertificateInfo]) -> Result<Vec<CertificateInfo>, 
     if revoked.is_empty() {
         return Ok(Vec::new());
     }
-    let renewals = pki.renewals(&pki.issued()?)?;
-    let own = certificates_in(&pki.layout().admin().certificate).into_iter().next();
-    let shares_holder = |one: &CertificateInfo, other: &CertificateInfo| {
-        let serial = hex(&one.serial);
-        let is_same_machine = [one, other].iter().all(|info| info.serves || info.is_of_machine())
+    let own = certificates_in(&pki.layout().admin().certificate).into_iter().take(1).collect();
+    if !pki.renewals_of(revoked, own)?.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut valid = Vec::from_iter(pki.valid()?.into_iter().map(|(info, _)| info));
+    let renewals = pki.renewals_of(revoked, valid.clone())?;
+    let is_same_machine = |one: &CertificateInfo, other: &CertificateInfo| {
+        one.belongs_to_machine()
+            && other.belongs_to_machine()
             && one.holder() == other.holder()
-            && MachineId::of(one).zip(MachineId::of(other)).is_none_or(|(a, b)| a == b);
-        (renewals.links(&serial, other) || is_same_machine)
-            && !own.as_ref().is_some_and(|own| renewals.links(&serial, own))
+            && MachineId::of(one).zip(MachineId::of(other)).is_none_or(|(a, b)| a == b)
     };
-    let valid = pki.valid()?.into_iter().map(|(info, _)| info);
-    Ok(valid.filter(|info| revoked.iter().any(|one| shares_holder(one, info))).collect())
+    valid.retain(|it| renewals.contains(it) || revoked.iter().any(|one| is_same_machine(one, it)));
+    Ok(valid)
 }
 
 /// Takes `which` for a serial number, a file or a name, in this order.
@@ -207,47 +205,66 @@ fn find(pki: &Pki, which: &str) -> Result<Target, CommandError> {
             )));
         }
     }
-    if let Some(given) = certificates.first().filter(|_| is_file).cloned() {
-        certificates.extend(pki.issued()?.into_iter().filter(|info| *info != given));
-        let renewals = pki.renewals(&certificates)?;
-        certificates.retain(|info| renewals.links(&hex(&given.serial), info));
-    }
     if !certificates.is_empty() {
-        return Ok(Target { certificates, ..Target::default() });
+        return Ok(Target { certificates, has_renewals: is_file, ..Target::default() });
     }
-    let name = RevokedName::new(which);
-    let mut unrecorded = vec![clients_of(&name.mark)];
-    // Without a valid peer certificate on record, the quorum would not be checked.
-    let valid = pki.valid()?;
-    if valid.iter().any(|(info, purpose)| *purpose == Purpose::Peer && info.holder() == name.mark) {
-        unrecorded.push(name.mark.clone());
+    let issued = pki.issued()?;
+    let mut target = Target::clients(which);
+    if issued.iter().any(|info| info.serves && info.is_held_by(which)) {
+        // Lost records may have had a client of this name.
+        let is_client = |info: &CertificateInfo| !info.serves && info.name() == which;
+        let tokens = Tokens::beside(&pki.layout().ca_dir()).all()?;
+        let has_token = tokens.iter().any(|it| it.role == Role::Client && it.name == which);
+        if has_token || issued.iter().any(is_client) || !pki.lost_cas(Side::Client)?.is_empty() {
+            target.names = vec![RevokedName::of_clients(which)];
+        } else {
+            target.scopes.push(Scope::Machines(member_mark(which)));
+        }
     }
-    Ok(Target { certificates, names: vec![name], unrecorded })
+    Ok(target)
 }
 
-/// Fails the command if one of `revoked` may have valid renewals whose records were lost.
-fn show_unrecorded(
+/// Says how to revoke the member, if `target` is for the clients that share its name.
+fn spared_member(pki: &Pki, target: &Target) -> Result<Option<String>, CommandError> {
+    let Some(RevokedName { name, .. }) = target.names.first() else { return Ok(None) };
+    let is_spared = pki.valid()?.iter().any(|(info, _)| info.serves && info.is_held_by(name));
+    Ok(is_spared.then(|| {
+        format!(
+            "only the clients named {name:?} were revoked, and the machine of that name keeps its \
+             certificates; to retire that machine, run `{}`",
+            CertTask::Leave { member: name }.command(pki.layout().dir())
+        )
+    }))
+}
+
+/// Fails the command if the records cannot tell the renewals of a file from its namesakes. Only
+/// certificates that began with a release before 0.24.0 need the records for that.
+fn show_unlinked(
     pki: &Pki,
-    revoked: &[CertificateInfo],
+    target: &Target,
+    has_missed_issuer: bool,
     report: &mut Report,
 ) -> Result<(), CommandError> {
-    let listed = pki.revoked_serials()?;
-    let lost = pki.lost_cas(Side::Client)?;
-    let has_unknown = |info: &&CertificateInfo| {
-        let by_name = holder_serial(&info.issuer, &clients_of(&info.holder()));
-        !info.serves
-            && !info.is_of_machine()
-            && lost.iter().any(|(ca, _)| info.names_issuer(ca))
-            && !listed.contains(&by_name)
-    };
-    if let Some(info) = revoked.iter().find(has_unknown) {
+    let given = target.certificates.first().filter(|_| target.has_renewals);
+    let Some(given) = given.filter(|info| !info.belongs_to_machine()) else { return Ok(()) };
+    if !Pki::needs_records(given) {
+        return Ok(());
+    }
+    let is_of_lost_ca = pki.lost_cas(Side::Client)?.iter().any(|(ca, _)| given.names_issuer(ca));
+    let revoked = pki.revoked_serials()?;
+    let mut may_have_renewals = (is_of_lost_ca || has_missed_issuer)
+        && Scope::Clients(given.holder()).cutoff(&revoked) == 0;
+    for (info, purpose) in pki.valid()? {
+        let is_namesake = purpose == Purpose::Client && info.name() == given.name();
+        may_have_renewals |= is_namesake && !pki.origin(&info)?.1;
+    }
+    if may_have_renewals {
         report.code = 1;
         report.warn(format!(
-            "the list of certificates signed by the CA {:?} was lost, so older or newer \
-             certificates of the same client may still be valid; to revoke all certificates with \
-             this name: {}",
-            info.issuer_name,
-            CertTask::Revoke { serial: info.name() }.command(pki.layout().dir())
+            "a release before 0.24.0 first signed this certificate, and records of its renewals are \
+             missing, so other certificates of the same client may still be valid; to revoke all \
+             certificates with this name: {}",
+            CertTask::Revoke { serial: given.name() }.command(pki.layout().dir())
         ));
     }
     Ok(())
@@ -308,5 +325,30 @@ mod tests {
         found.sort_by_key(|info| pki.purpose(info).unwrap().is_some());
         assert_eq!(found, [old.clone(), new]);
         assert_eq!(find(&pki, &hex(&old.serial)).unwrap().certificates, [old]);
+    }
+
+    #[test]
+    fn a_released_certificate_whose_renewals_are_unknown_fails_the_command() {
+        let dir = tempfile::tempdir().unwrap();
+        let now = Duration::from_secs(1_800_000_000);
+        let pki = Pki::create(Layout::of(dir.path()), None, now).unwrap();
+        pki.ensure_cas(Lifetimes::default().ca, false).unwrap();
+        let validity = pki.validity(Lifetimes::default().leaf);
+        let common_name = "app".to_owned();
+        let leaf = Leaf { common_name, hosts: Vec::new(), purpose: Purpose::Client, validity };
+        let released = || pki.ca(Side::Client).unwrap().issue(&leaf).unwrap();
+        let certificates = CertificateInfo::from_pem("", &released().certificate).unwrap();
+        let target = Target { certificates, has_renewals: true, ..Target::default() };
+        let code = || {
+            let mut report = Report::default();
+            show_unlinked(&pki, &target, false, &mut report).unwrap();
+            report.code
+        };
+        assert_eq!(code(), 0);
+        let namesake = released();
+        let files = pki.layout().pair(Purpose::Client, "app");
+        pki.make_dir(&pki.layout().clients_dir()).unwrap();
+        files.write(&namesake.certificate, &namesake.key, None).unwrap();
+        assert_eq!(code(), 1);
     }
 }

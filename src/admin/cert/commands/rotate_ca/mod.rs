@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use crate::args::Args;
+use crate::cert::commands::renew::renew_expired;
 use crate::cert::context::{self, Context, root_key_advice, timestamp};
 use crate::error::CommandError;
 use crate::flags::ENDPOINTS;
@@ -19,10 +20,10 @@ use etcd_base::types::hash::sha256;
 use etcd_base::types::hex::hex;
 use etcd_base::types::shell::shell_word;
 use etcd_command::Command;
-use etcd_installation::{CertTask, RotationStep};
+use etcd_installation::{Advice, CertTask, RotationStep};
 use etcd_pki::certs::{
     Action, CertError, CertificateInfo, Layout, Lifetimes, Phase, Pki, Reason, Side, Step, Trusted,
-    Verdict, read, write_all,
+    Verdict, certificates_in, read, write_all,
 };
 use etcd_pki::issuer::{Addresses, Cluster, IssuerAddress, OtherIssuers, ensure_own};
 use progress::{MEMBER_PREFIX, View};
@@ -41,10 +42,12 @@ pub(crate) static COMMAND: Command = Command {
 `start` creates new CAs and has members trust both the old and the new CAs. Once every member has
 reported that it trusts both, the new CAs sign, and every certificate is reissued: members do that
 by themselves, clients by `etcd cert renew` or with new copies of clients/*. `finish` drops the
-old CAs once no certificate in use depends on them. `abort` drops the new CAs instead. This
-machine's issuer must run meanwhile, and for `start` the old root key must be back in ca/root.key.
-Each command may be repeated. Other issuers get the new keys only with a new token, after
-`finish`.
+old CAs once no certificate depends on them. It first names the clients that are still connected with
+old certificates, and waits for them until --timeout; then their connections are closed. `abort`
+drops the new CAs instead. This machine's issuer must run meanwhile, and for `start` the old root key
+must be back in ca/root.key. Each command may be repeated. Other issuers get the new keys only with a
+new token, after `finish`. If the old CAs have expired, `start` does not wait, and prints how members and
+clients get new certificates.
 
 `status` lists every certificate that new CAs renew. After a theft, review that list before `start`.
 
@@ -76,7 +79,7 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
     }
     let rotation = Rotation::of(args, context)?;
     match verb.as_str() {
-        "start" => rotation.start(args),
+        "start" => rotation.start(args, context),
         "status" => rotation.status(),
         "finish" => rotation.finish(),
         "abort" => rotation.abort(),
@@ -124,9 +127,12 @@ impl Rotation {
         Ok(Pki::open(self.layout.clone(), unix_time())?)
     }
 
-    fn start(&self, args: &Args) -> Result<Report, CommandError> {
+    fn start(&self, args: &Args, context: &Context) -> Result<Report, CommandError> {
         let life = args.ttl(&CA_TTL)?;
         let life = life.unwrap_or(Lifetimes::default().ca);
+        let old_roots = certificates_in(&self.layout.root());
+        // Members then reach neither each other nor an issuer, so none can report.
+        let is_late = self.layout.has_expired_ca(unix_time());
         let mut steps = {
             let pki = self.open()?;
             pki.start_rotation(life)?;
@@ -135,12 +141,8 @@ impl Rotation {
         let trusted = self.open()?.trusted()?;
         let mut report = Report::default();
         if trusted.phase == Phase::Trusting {
-            self.wait("trust the new CAs", |view| view.missing(false))?;
-            for (url, error) in context::sync_issuers(&self.layout)?.unreached {
-                report.warn(format!(
-                    "the issuer at {url} is unreachable ({error}); machines that recently got a \
-                     certificate from that issuer must join again with a new token"
-                ));
+            if !is_late {
+                self.await_trust(&mut report)?;
             }
             let status = self.command(RotationStep::Status);
             review::approve(&self.open()?, args.get(&REVIEWED), &status, &mut report)?;
@@ -150,24 +152,65 @@ impl Rotation {
         let pki = self.open()?;
         steps.extend(publish(&pki)?);
         steps.extend(reissue(&pki, &mut report)?);
+        steps.extend(renew_expired(&pki, &mut report));
         drop(pki);
         report.steps(&last_of_each(steps));
         let trusted = self.open()?.trusted()?;
         report.say(format!("\nThe new CAs sign from now on (generation {}).", trusted.generation));
         report.set("phase", trusted.phase.as_str().into());
         report.set("generation", trusted.generation.into());
-        report.next(&[
-            "members now renew their certificates by themselves; copy the new files listed above \
-             to the clients that use them. All clients should also get the new ca.crt, but that \
-             is not urgent"
-                .to_owned(),
+        let renewals = match old_roots.iter().map(|root| root.not_after).min() {
+            Some(end) if !is_late && end >= context.seconds() => vec![format!(
+                "members now renew their certificates by themselves; copy the new files listed above \
+                 to the clients that use them. Give every client the new ca.crt too, and restart it: \
+                 the old ca.crt stops working at {}",
+                timestamp(end)
+            )],
+            _ => self.steps_after_expiry(context),
+        };
+        let end = [
             format!(
                 "see which certificates still use the old CAs: {}",
                 self.command(RotationStep::Status)
             ),
             format!("then drop the old CAs: {}", self.command(RotationStep::Finish)),
-        ]);
+        ];
+        report.next(&[renewals, end.to_vec()].concat());
         Ok(report)
+    }
+
+    fn await_trust(&self, report: &mut Report) -> Result<(), CommandError> {
+        self.wait("trust the new CAs", |view| view.missing(false))?;
+        for (url, error) in context::sync_issuers(&self.layout)?.unreached {
+            report.warn(format!(
+                "the issuer at {url} is unreachable ({error}); machines that recently got a \
+                 certificate from that issuer must join again with a new token"
+            ));
+        }
+        Ok(())
+    }
+
+    /// No certificate outlives its CA, and an expired one cannot be renewed.
+    fn steps_after_expiry(&self, context: &Context) -> Vec<String> {
+        let dir = self.layout.dir();
+        let on = context::installation(&self.layout, context);
+        let member = CertTask::CreateMemberToken { name: "NAME", can_issue: false, standby: false };
+        vec![
+            format!(
+                "the old CAs have expired, and so has every certificate. On this machine, {}",
+                Advice::StartIssuer { listen: None }.instruction(&on)
+            ),
+            format!(
+                "for each other member, run `{}` here, and then {} on that member, which keeps its data",
+                member.command(dir),
+                CertTask::Rejoin { force: false }.elsewhere(dir)
+            ),
+            format!(
+                "give each client the new ca.crt and its new files, if they are listed above. Otherwise, \
+                 run `{}` here, and repeat the client's `etcd join` with that token",
+                CertTask::CreateClientToken { name: "NAME" }.command(dir)
+            ),
+        ]
     }
 
     fn finish(&self) -> Result<Report, CommandError> {
@@ -292,6 +335,9 @@ impl Rotation {
         for info in &view.outstanding {
             report.say(format!("  to be renewed: {}", describe(info)));
         }
+        let connected = Vec::from_iter(view.connected());
+        connected.iter().for_each(|client| report.say(format!("  to be restarted: {client}")));
+        report.set("connected", connected.into());
         let serials: Vec<_> = view.outstanding.iter().map(|info| hex(&info.serial)).collect();
         report.set("outstanding", serials.into());
         review::show(&self.open()?, &self.command(RotationStep::Start), &mut report)?;
@@ -299,17 +345,24 @@ impl Rotation {
     }
 
     /// Polls until `missing` lists nothing that blocks the CA rotation. After the timeout it fails,
-    /// or continues under `--force`.
+    /// or continues under `--force`. Connections that are about to be closed only delay it.
     fn wait(&self, what: &str, missing: impl Fn(&View) -> Vec<String>) -> Result<(), CommandError> {
         let deadline = Instant::now() + self.timeout;
         let mut last_missing = Vec::new();
         loop {
-            let missing = missing(&self.view()?);
+            let view = self.view()?;
+            let mut missing = missing(&view);
+            let is_blocked = !missing.is_empty();
+            missing.extend(view.connected());
             if missing.is_empty() {
                 return Ok(());
             }
             if Instant::now() >= deadline {
                 let list = missing.join("\n  ");
+                if !is_blocked {
+                    eprintln!("after the timeout, closing the connections of:\n  {list}");
+                    return Ok(());
+                }
                 let gone = if missing.iter().any(|one| one.starts_with(MEMBER_PREFIX)) {
                     " (a member that is gone for good: etcdctl member replace ID --peer-urls=URL, or etcdctl \
                      member remove ID)"

@@ -20,6 +20,8 @@ pub(super) struct MemberState {
     pub(super) blocker: Option<String>,
     /// Whether it presents a certificate of a CA that does not sign.
     uses_other_ca: bool,
+    /// Its clients that are connected with such a certificate.
+    old_clients: Vec<String>,
 }
 
 /// The current state of a CA rotation: the trusted CAs, and each member's progress.
@@ -88,7 +90,8 @@ impl View {
                     uses_other_ca = true;
                 }
             }
-            states.push(MemberState { id, name, generation, blocker, uses_other_ca });
+            let old_clients = reports.old_clients(id)?;
+            states.push(MemberState { id, name, generation, blocker, uses_other_ca, old_clients });
         }
         Ok(Self { trusted, members: Ok(states), outstanding, unrecorded, dir })
     }
@@ -124,6 +127,19 @@ impl View {
         })
     }
 
+    /// One line for each client whose connection would be closed.
+    pub(super) fn connected(&self) -> impl Iterator<Item = String> {
+        self.members.iter().flatten().flat_map(|member| {
+            member.old_clients.iter().map(|client| {
+                format!(
+                    "the client {client}, which is still connected to {:?}; restart that client, so \
+                     that it loads its new certificate before its connection is closed",
+                    member.name
+                )
+            })
+        })
+    }
+
     /// The members and certificates that would be locked out if the CAs that do not sign were
     /// dropped.
     pub(super) fn shows_others(&self) -> Vec<String> {
@@ -142,7 +158,7 @@ impl MemberState {
 /// A member uses one server, peer and administrator's certificate, however it got the others.
 fn supersedes(new: &CertificateInfo, old: &CertificateInfo, member: &Holder) -> bool {
     let is_members = |info: &CertificateInfo| {
-        (info.serves || info.member_mark().is_some()) && !info.is_of_issuer() && member.holds(info)
+        info.belongs_to_member() && !info.is_of_issuer() && member.holds(info)
     };
     Purpose::stated_in(new) == Purpose::stated_in(old) && is_members(new) && is_members(old)
 }

@@ -19,8 +19,8 @@ fn text(list: &[CertificateInfo]) -> String {
             (true, false) => "server",
             (false, _) => "client",
         };
-        let hosts =
-            if info.hosts.is_empty() { String::new() } else { format!(", for {:?}", info.hosts) };
+        let hosts = info.real_hosts();
+        let hosts = if hosts.is_empty() { String::new() } else { format!(", for {hosts:?}") };
         format!("\n  {kind} {}{hosts}", describe(info))
     };
     let lines: String = list.iter().map(line).collect();

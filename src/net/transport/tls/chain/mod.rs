@@ -307,7 +307,11 @@ impl ChainVerifier {
         Self { hints: hints.collect(), roots, any }
     }
 
-    fn check(
+    pub(super) fn has_all_cas_of(&self, other: &Self) -> bool {
+        other.roots.cas.iter().all(|ca| self.roots.holds(&ca.der).is_some())
+    }
+
+    pub(super) fn check(
         &self,
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],

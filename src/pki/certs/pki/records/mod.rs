@@ -1,20 +1,25 @@
 //! The records of issued certificates: a copy of each, and for a renewed one the serial number of
-//! its predecessor. They serve to revoke by name, and during a CA rotation to find who still needs
-//! a new certificate.
+//! its predecessor. They serve to list certificates, to give the Go etcd and earlier releases the
+//! serial numbers of a revoked holder, and during a CA rotation to find who needs a new certificate.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fs;
 
-use super::Pki;
 use super::hierarchy::is_issued_by_any;
-use crate::certs::store::{New, certificates_in, read, read_json, write_all, write_json};
+use super::{MachineId, Phase, Pki};
+use crate::certs::store::{
+    New, certificates_in, read, read_json, remove_file, write_all, write_json,
+};
 use crate::certs::{CertError, CertificateInfo, Purpose};
+use etcd_base::types::certificate::MACHINE_DOMAIN;
 use etcd_base::types::hex::hex;
 
 /// The extension of the file that holds the serial number of a certificate's predecessor.
 pub(super) const REPLACED: &str = "replaced";
 /// The extension of the file beside a peer certificate that lists what else its machine has.
 pub(super) const STORED: &str = "stored";
+/// The file in which releases before 0.24.0 gather expired records.
+const EXPIRED: &str = "expired.pem";
 
 impl Pki {
     /// Records a newly issued certificate and, if known, the one that it replaces.
@@ -26,7 +31,6 @@ impl Pki {
         let info = CertificateInfo::from_pem("the new certificate", certificate)?;
         let Some(info) = info.first() else { return Ok(()) };
         let path = self.layout.issued(&info.serial);
-        // A predecessor without a record would escape a revocation by name.
         if let Some(old) = replaced {
             self.record_if_missing(old)?;
         }
@@ -75,7 +79,7 @@ impl Pki {
     /// Every certificate that is known to have been signed, oldest first: the records, and those in
     /// this directory. Renewal, revocation, rotation, doctor and `etcd cert list` all go by this.
     pub fn issued(&self) -> Result<Vec<CertificateInfo>, CertError> {
-        let mut found = [self.record_files()?, self.expired()?].concat();
+        let mut found = self.record_files()?;
         for (_, files) in self.layout.leaves() {
             if let Some(info) = certificates_in(&files.certificate).into_iter().next()
                 && self.has_signed(&info)?
@@ -88,18 +92,63 @@ impl Pki {
         Ok(found)
     }
 
-    /// Those of [`Self::issued`] that `covers` selects, and the others of their series that are tied
-    /// to no member. The first machine has such, and `etcd cert issue --force` made them before 0.18.0.
+    /// Those of [`Self::issued`] that `covers` selects, and their renewals from before they were tied to a
+    /// machine. The first machine has such.
     pub fn held(
         &self,
         covers: impl Fn(&CertificateInfo) -> bool,
     ) -> Result<Vec<CertificateInfo>, CertError> {
-        let issued = self.issued()?;
-        let renewals = self.renewals(&issued)?;
-        let (mut held, others): (Vec<_>, Vec<_>) = issued.into_iter().partition(covers);
-        let untied = renewals.untied(&held, &others);
-        held.extend(untied.into_iter().cloned());
-        Ok(held)
+        let (held, mut others): (Vec<_>, Vec<_>) = self.issued()?.into_iter().partition(covers);
+        others.retain(|info| info.member_mark().is_none() && MachineId::of(info).is_none());
+        let untied = self.renewals_of(&held, others)?;
+        Ok([held, untied].concat())
+    }
+
+    pub(crate) fn has_expired(&self, info: &CertificateInfo) -> bool {
+        info.not_after < self.now.as_secs().cast_signed()
+    }
+
+    /// Those of `records` that have expired, and are not the last of their kind. The last one shows who
+    /// has had a name, or the CA keys. Records that state no holder stay for [`Self::origin`].
+    pub(super) fn obsolete<'a>(
+        &self,
+        records: &'a [CertificateInfo],
+    ) -> Result<HashSet<&'a [u8]>, CertError> {
+        let kind = |it: &'a CertificateInfo| {
+            (it.name(), it.holder(), it.number_in(MACHINE_DOMAIN), it.serves, it.connects)
+        };
+        let mut last = HashMap::new();
+        for info in records {
+            let latest = last.entry(kind(info)).or_insert(info.not_after);
+            *latest = info.not_after.max(*latest);
+        }
+        let valid = records.iter().filter(|info| !self.has_expired(info));
+        let valid: HashSet<String> = valid.map(|info| hex(&info.serial)).collect();
+        let mut obsolete = HashSet::new();
+        for info in records.iter().filter(|info| self.has_expired(info)) {
+            // Without its successor's record, a valid certificate would seem to be in use.
+            if (info.states_holder() || info.is_of_issuer())
+                && last.get(&kind(info)) > Some(&info.not_after)
+                && !valid.contains(&self.predecessor(info)?)
+            {
+                obsolete.insert(info.serial.as_slice());
+            }
+        }
+        Ok(obsolete)
+    }
+
+    /// Does nothing while the CAs are being replaced, which needs to know every predecessor.
+    pub fn compact_records(&self) -> Result<(), CertError> {
+        if self.trusted()?.phase != Phase::Settled {
+            return Ok(());
+        }
+        for serial in self.obsolete(&self.record_files()?)? {
+            let record = self.layout.issued(serial);
+            for path in [record.with_extension(REPLACED), record.with_extension(STORED), record] {
+                remove_file(&path)?;
+            }
+        }
+        Ok(())
     }
 
     /// Those of [`Self::issued`] that members accept.
@@ -123,7 +172,7 @@ impl Pki {
         };
         for entry in entries.flatten() {
             let path = entry.path();
-            if path.extension().is_some_and(|end| end == "crt")
+            if (path.extension().is_some_and(|end| end == "crt") || path.ends_with(EXPIRED))
                 && let Some(text) = read(&path)?
             {
                 found.extend(CertificateInfo::from_pem(&path.display().to_string(), &text)?);
@@ -142,7 +191,9 @@ impl Pki {
 
     pub fn is_recorded(&self, info: &CertificateInfo) -> Result<bool, CertError> {
         let path = self.layout.issued(&info.serial);
-        let Some(text) = read(&path)? else { return Ok(self.expired()?.contains(info)) };
+        let Some(text) = read(&path)? else {
+            return Ok(certificates_in(&self.layout.issued_dir().join(EXPIRED)).contains(info));
+        };
         let kept = CertificateInfo::from_pem(&path.display().to_string(), &text)?;
         Ok(kept.first().is_some_and(|kept| kept.der == info.der))
     }

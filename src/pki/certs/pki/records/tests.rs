@@ -89,7 +89,7 @@ fn a_join_repeated_within_a_second_does_not_block_ca_rotation() {
 }
 
 #[test]
-fn the_files_of_years_of_renewals_are_bounded_and_every_certificate_stays_known() {
+fn the_files_of_years_of_renewals_are_bounded_and_the_first_certificate_finds_the_last() {
     let dir = tempfile::tempdir().unwrap();
     let files = pair(&pki(dir.path()), "one");
     let mut all = vec![info(&files)];
@@ -102,7 +102,10 @@ fn the_files_of_years_of_renewals_are_bounded_and_every_certificate_stays_known(
         // An issuer that has not compacted yet offers the same records again.
         pki.merge_records(&before).unwrap();
         assert!(fs::read_dir(pki.layout().issued_dir()).unwrap().count() <= 5, "round {round}");
-        assert_eq!(pki.issued().unwrap(), all);
+        assert_eq!(
+            pki.renewals_of(&all[..1], pki.issued().unwrap()).unwrap(),
+            all[all.len() - 2..]
+        );
         assert_eq!(pki.valid().unwrap().len(), 2);
     }
 }

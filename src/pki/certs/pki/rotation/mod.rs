@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::hierarchy::{CaHierarchy, is_issued_by_any};
 use super::{Layout, Pki, Side};
 use crate::certs::issue::Validity;
-use crate::certs::store::{New, read, read_public, remove_tree, write_all};
+use crate::certs::store::{New, certificates_in, read, read_public, remove_tree, write_all};
 use crate::certs::{Ca, CertError, CertificateInfo, Key};
 
 pub(super) const END: &str = "-----END CERTIFICATE-----\n";
@@ -65,6 +65,12 @@ impl Default for Trusted {
 impl Layout {
     pub(super) fn trusted(&self) -> PathBuf {
         self.ca_dir().join("trust.json")
+    }
+
+    /// Whether the CA that signs for this machine's member has expired by the Unix time `now`.
+    pub fn has_expired_ca(&self, now: Duration) -> bool {
+        let cas = certificates_in(&self.ca(Side::Client));
+        cas.first().is_some_and(|ca| ca.not_after < now.as_secs().cast_signed())
     }
 
     pub fn rotation_dir(&self) -> PathBuf {

@@ -1,14 +1,10 @@
 //! The events in which machines are lost: one gets a successor, or a backup replaces all of them.
 
-use super::{Held, LIFE, World, opens};
-use crate::certs::{
-    Key, Layout, Pki, PublicTrust, Purpose, RevokedName, RootKey, SavedTrust, Vouched,
-};
+use super::{Held, World, now, opens, signer};
+use crate::certs::{Key, Layout, Pki, PublicTrust, Purpose, RootKey, SavedTrust, Vouched};
 use crate::issuer::reports::Report;
-use crate::issuer::sign::CsrSigner;
 use crate::issuer::succession::retire_predecessors;
-use crate::issuer::{Reports, Role, Target, ensure_own};
-use etcd_base::types::clock::unix_time;
+use crate::issuer::{Reports, Role, ensure_own};
 use etcd_base::types::hex::hex;
 use etcd_proto::etcdserverpb::Member;
 
@@ -29,10 +25,11 @@ impl World {
 
     pub(super) fn successor_polls(&self, at: usize) {
         let Some(grant) = self.grants.iter().rposition(|it| it.name == REPLACED) else { return };
-        let peer = &self.held.iter().find(|held| held.grant == grant).unwrap().info;
-        assert_eq!(Purpose::stated_in(peer), Purpose::Peer);
         let id = grant as u64;
         let pki = self.open(at);
+        let mut own = self.held.iter().filter(|held| held.grant == grant).map(|held| &held.info);
+        let is_known = |info| pki.is_recorded(info).unwrap();
+        let peer = own.rfind(|it| Purpose::stated_in(it) == Purpose::Peer && is_known(it)).unwrap();
         let certificates = vec![hex(&peer.serial)];
         let report = Report { member: id, generation: 0, certificates, at: 0 };
         Reports::beside(&pki.layout().ca_dir()).keep(&pki, &report).unwrap();
@@ -46,21 +43,21 @@ impl World {
             self.grant(from, name, Role::Client);
             self.join(self.grants.len() - 1);
         }
-        self.revoke(0, "job", Target { names: vec![RevokedName::new("job")], ..Target::default() });
+        self.revoke_name(0, "job", Role::Client);
         self.check(seed);
         let lost = self.issuers[from].layout.clone();
         let trust = PublicTrust::gather(&lost).unwrap().unwrap();
         let key = Key::read(&self.issuers[0].layout.root_key()).unwrap().unwrap();
-        let root = RootKey::new(key, &trust.roots, unix_time()).unwrap();
+        let root = RootKey::new(key, &trust.roots, now()).unwrap();
         let vouched = Vouched::by(&root.certificate, &trust, &SavedTrust::default());
         let layout = Layout::of(&self.dir.path().join("recovered"));
-        let (pki, _) = Pki::recover_from_backup(&layout, &root, &vouched, unix_time()).unwrap();
+        let (pki, _) = Pki::recover_from_backup(&layout, &root, &vouched, now()).unwrap();
         ensure_own(&pki).unwrap();
         drop(pki);
 
         let before = self.held.len();
         self.up = vec![self.issuers.len()];
-        self.issuers.push(CsrSigner { layout, life: LIFE, advertise: Vec::new() });
+        self.issuers.push(signer(layout));
         self.add_issuer();
         let joined = self.up[1];
         for held in 0..before {

@@ -1,8 +1,12 @@
 //! Three issuers with random joins, renewals, revocations, losses, successors, rotations and a
-//! recovery, and a network that delivers their exchanges late or not at all. The servers' own
-//! verifier says what opens a port. `tests/it/cert/lives.rs` adds running members and proxies.
+//! recovery, a clock that jumps past expiries, and a network that delivers their exchanges late or not
+//! at all. The servers' own verifier says what opens a port. `tests/it/cert/lives.rs` adds running
+//! members and proxies.
 
+mod holders;
 mod losses;
+
+use std::cell::Cell;
 
 use super::*;
 use crate::certs::{Key, Leaf, Lifetimes, Request, Validity};
@@ -15,7 +19,20 @@ use etcd_proto::enrol::{Credential, Dismissed, EnrolRequest, RenewRequest};
 
 const LIFE: Duration = Duration::from_secs(3600);
 const NAMES: [(&str, Role); 3] =
-    [("app", Role::Client), ("job", Role::Client), ("db", Role::Member)];
+    [("app", Role::Client), ("db", Role::Client), ("db", Role::Member)];
+
+thread_local! {
+    static CLOCK: Cell<Duration> = Cell::new(unix_time());
+}
+
+/// No two readings are in the same millisecond, as no two commands of an operator are.
+fn now() -> Duration {
+    CLOCK.replace(CLOCK.get() + Duration::from_millis(1))
+}
+
+fn signer(layout: Layout) -> CsrSigner {
+    CsrSigner { layout, life: LIFE, advertise: Vec::new(), clock: now }
+}
 
 /// A right that the operator has given with a token.
 struct Grant {
@@ -32,7 +49,8 @@ struct Held {
     info: CertificateInfo,
     key: Key,
     grant: usize,
-    is_informed: bool,
+    /// The index of the first certificate that this one renews, or its own.
+    origin: usize,
 }
 
 struct World {
@@ -43,11 +61,13 @@ struct World {
     grants: Vec<Grant>,
     held: Vec<Held>,
     revocations: Vec<RevokedName>,
-    in_flight: Vec<(usize, SyncRequest, SyncAnswer)>,
+    /// The origins of the certificates that were revoked as files.
+    revoked_origins: Vec<usize>,
+    in_flight: Vec<(usize, SyncAnswer)>,
 }
 
 fn csr(key: &Key, purpose: Purpose) -> String {
-    let validity = Validity::starting(unix_time(), LIFE);
+    let validity = Validity::starting(now(), LIFE);
     let leaf = Leaf {
         common_name: "root".to_owned(),
         hosts: vec!["localhost".to_owned()],
@@ -64,14 +84,14 @@ fn first(chain: &str) -> CertificateInfo {
 fn is_on_crl(layout: &Layout, info: &CertificateInfo) -> bool {
     let lists = layout.revocation_lists(Purpose::stated_in(info).side());
     assert!(!lists.is_empty());
-    info.crl_serials().iter().any(|serial| lists.iter().any(|list| list.names(serial)))
+    info.is_among(&lists.iter().flat_map(RevocationList::serials).collect())
 }
 
 fn opens(layout: &Layout, info: &CertificateInfo) -> bool {
     let cas = layout.ca(Purpose::stated_in(info).side());
-    let now = unix_time().as_secs().cast_signed();
+    let seconds = now().as_secs().cast_signed();
     !is_on_crl(layout, info)
-        && verify_chain(std::slice::from_ref(&info.der), &cas, true, now).is_ok()
+        && verify_chain(std::slice::from_ref(&info.der), &cas, true, seconds).is_ok()
 }
 
 impl World {
@@ -83,6 +103,7 @@ impl World {
             grants: Vec::new(),
             held: Vec::new(),
             revocations: Vec::new(),
+            revoked_origins: Vec::new(),
             in_flight: Vec::new(),
         };
         for _ in 0..3 {
@@ -100,15 +121,15 @@ impl World {
         let name = format!("issuer{at}");
         let layout = Layout::of(&self.dir.path().join(&name));
         if let Some(&from) = self.up.first() {
-            Pki::import_cas(&layout, &self.open(from).export_cas().unwrap().unwrap(), unix_time())
+            Pki::import_cas(&layout, &self.open(from).export_cas().unwrap().unwrap(), now())
                 .unwrap();
         } else {
-            Pki::create(layout.clone(), None, unix_time())
+            Pki::create(layout.clone(), None, now())
                 .unwrap()
                 .ensure_cas(Lifetimes::default().ca, false)
                 .unwrap();
         }
-        self.issuers.push(CsrSigner { layout, life: LIFE, advertise: Vec::new() });
+        self.issuers.push(signer(layout));
         self.up.push(at);
         self.open(at).set_machine_name(&name).unwrap();
         ensure_own(&self.open(at)).unwrap();
@@ -128,7 +149,7 @@ impl World {
             role,
             name: name.to_owned(),
             hosts: Vec::new(),
-            expires: unix_time().as_secs() + 3600,
+            expires: now().as_secs() + 3600,
             uses_left: if name == losses::REPLACED { 1 } else { 3 },
             address: None,
             keys: Vec::new(),
@@ -137,7 +158,7 @@ impl World {
             can_issue: false,
             standby: false,
         };
-        self.issuers[issuer].tokens().write(&self.open(issuer), &record).unwrap();
+        self.issuers[issuer].tokens().create(&self.open(issuer), &record).unwrap();
         let credential = Credential { id: record.id, secret: b"secret".to_vec().into() };
         let is_informed = self.is_informed(issuer);
         self.grants.push(Grant {
@@ -151,7 +172,7 @@ impl World {
     }
 
     fn join(&mut self, grant: usize) {
-        let Grant { role, issuer, credential, is_informed, .. } = &self.grants[grant];
+        let Grant { role, issuer, credential, .. } = &self.grants[grant];
         let key = Key::generate().unwrap();
         let mut request =
             EnrolRequest { credential: Some(credential.clone()), ..EnrolRequest::default() };
@@ -163,7 +184,7 @@ impl World {
         }
         if let Ok(response) = self.issuers[*issuer].enrol(&request, &[], "there") {
             let info = first(&(response.client + &response.peer));
-            self.held.push(Held { info, key, grant, is_informed: *is_informed });
+            self.held.push(Held { info, key, grant, origin: self.held.len() });
         }
     }
 
@@ -177,16 +198,41 @@ impl World {
         let request = RenewRequest { certificate: old.info.der.clone().into(), request, signature };
         let sign = if as_admin { CsrSigner::administer } else { CsrSigner::renew };
         if let Ok(response) = sign(&self.issuers[at], &request, "there") {
-            let is_informed = old.is_informed && self.is_informed(at);
-            self.held[held].is_informed = is_informed;
-            let grant = self.held[held].grant;
-            self.held.push(Held { info: first(&response.certificate), key, grant, is_informed });
+            let origin = if as_admin { self.held.len() } else { old.origin };
+            let info = first(&response.certificate);
+            self.held.push(Held { info, key, grant: old.grant, origin });
         }
     }
 
-    fn revoke(&mut self, at: usize, name: &str, target: Target) -> Revoked {
+    fn revoke_name(&mut self, at: usize, name: &str, role: Role) -> Revoked {
+        let target = match role {
+            Role::Member => Holder::named(name).target(name, ""),
+            Role::Client => {
+                Target { names: vec![RevokedName::of_clients(name)], ..Target::clients(name) }
+            }
+        };
+        self.revoke(at, name, role, target)
+    }
+
+    fn revoke_file(&mut self, at: usize, held: usize) -> Revoked {
+        self.revoked_origins.push(self.held[held].origin);
+        let certificates = vec![self.held[held].info.clone()];
+        let target = Target { certificates, has_renewals: true, ..Target::default() };
+        target.apply(&self.open(at)).unwrap().1
+    }
+
+    /// What each issuer does meanwhile by its timers follows at once.
+    fn let_pass(&self, time: Duration) {
+        CLOCK.set(CLOCK.get() + time);
+        for pki in self.up.iter().map(|at| self.open(*at)) {
+            ensure_own(&pki).unwrap();
+            pki.compact_records().unwrap();
+        }
+    }
+
+    fn revoke(&mut self, at: usize, name: &str, role: Role, target: Target) -> Revoked {
         for grant in &mut self.grants {
-            grant.is_revoked |= grant.name == name;
+            grant.is_revoked |= grant.name == name && grant.role == role;
         }
         let (_, revoked) = target.apply(&self.open(at)).unwrap();
         self.revocations.extend(target.names);
@@ -197,12 +243,12 @@ impl World {
         let state = Caller { layout: &self.issuers[from].layout, advertise: &[], revoked }.state();
         let (request, _) = request(&self.open(from), state).unwrap();
         let response = self.issuers[to].sync(&request).unwrap();
-        self.in_flight.push((from, request, response));
+        self.in_flight.push((from, response));
     }
 
     fn deliver(&mut self) {
-        while let Some((to, request, response)) = self.in_flight.pop() {
-            merge(&self.open(to), &request, response).unwrap();
+        while let Some((to, response)) = self.in_flight.pop() {
+            merge(&self.open(to), response).unwrap();
         }
     }
 
@@ -225,7 +271,7 @@ impl World {
         let name = format!("issuer{}", self.up.pop().unwrap());
         let dismissed = Dismissed { name: name.clone(), ..Dismissed::default() };
         let plan = dismissal::plan(&self.open(self.up[0]), &dismissed, &[]).unwrap().unwrap();
-        self.revoke(self.up[0], &name, plan.target);
+        self.revoke(self.up[0], &name, Role::Member, plan.target);
     }
 
     /// The first issuer replaces the CAs, every holder tries to renew, and new issuers join.
@@ -253,16 +299,17 @@ impl World {
             let is_complete = pki.gaps().unwrap().is_empty();
             assert_eq!(is_complete, self.up.len() == 3, "seed {seed}");
             let listed: Vec<_> = pki.valid().unwrap().into_iter().map(|(info, _)| info).collect();
-            for Held { info, grant, is_informed, .. } in &self.held {
-                let Grant { name, is_revoked, .. } = &self.grants[*grant];
+            for Held { info, grant, origin, .. } in &self.held {
+                let Grant { name, is_revoked, is_informed, .. } = &self.grants[*grant];
+                let is_revoked = *is_revoked || self.revoked_origins.contains(origin);
                 let is_on_crl = is_on_crl(pki.layout(), info);
                 let opens = opens(pki.layout(), info);
                 let what = format!("seed {seed}, issuer {at}, {name}");
                 if is_complete || listed.contains(info) {
                     assert_eq!(opens, listed.contains(info), "{what}");
-                    assert!(!(opens && *is_revoked), "{what} was revoked");
                 }
-                assert!(!is_on_crl || *is_revoked || !is_informed, "{what} was not revoked");
+                assert!(!(opens && is_revoked), "{what} was revoked");
+                assert!(!is_on_crl || is_revoked || !is_informed, "{what} was not revoked");
                 assert!(info.is_held_by(name), "{what}");
             }
         }
@@ -280,7 +327,7 @@ fn live(seed: u64) {
             let recent = |random: &mut fastrand::Rng, count: usize| {
                 random.usize(count.saturating_sub(6)..count)
             };
-            match random.u8(..13) {
+            match random.u8(..15) {
                 0 | 1 => {
                     world.grant(at, name, role);
                     world.join(world.grants.len() - 1);
@@ -293,14 +340,22 @@ fn live(seed: u64) {
                 }
                 // A revocation that only a lost issuer knew is lost with it.
                 7 if at != world.issuers.len() - 1 => {
-                    let target =
-                        Target { names: vec![RevokedName::new(name)], ..Target::default() };
-                    let revoked = world.revoke(at, name, target);
+                    let revoked = world.revoke_name(at, name, role);
                     world.call(at, other, &revoked);
                 }
                 8 | 9 => world.call(at, other, &Revoked::default()),
                 10 if world.up.len() == 3 && random.u8(..6) == 0 => world.lose(),
                 11 if at != world.issuers.len() - 1 => world.succeed(at),
+                12 if at != world.issuers.len() - 1 => {
+                    let held = random.usize(..world.held.len());
+                    let name = &world.grants[world.held[held].grant].name;
+                    if NAMES.iter().any(|(it, _)| it == name) {
+                        let revoked = world.revoke_file(at, held);
+                        world.call(at, other, &revoked);
+                    }
+                }
+                // No sum of these ends in the second of an expiry, in which the checks could disagree.
+                13 => world.let_pass(LIFE * 7 / 20 * random.choice([1, 2, 140]).unwrap()),
                 _ => world.deliver(),
             }
         }
@@ -315,19 +370,16 @@ fn live(seed: u64) {
 #[test]
 #[ignore = "takes long; `.ci/run searches` runs it"]
 fn whatever_opens_a_port_is_listed_and_nothing_of_a_revoked_holder_does() {
-    let seeds = std::env::var("ETCD_ISSUER_SEEDS").map_or(6, |count| count.parse().unwrap());
-    (0..seeds).for_each(live);
+    let number = |name, default| std::env::var(name).map_or(default, |it| it.parse().unwrap());
+    let first = number("ETCD_ISSUER_FIRST", 0);
+    (first..first + number("ETCD_ISSUER_SEEDS", 6)).for_each(live);
 }
 
 #[test]
 fn a_readmitted_client_keeps_what_an_issuer_renewed_before_it_knew_of_the_revocation() {
     for [from, to] in [[0, 1], [1, 0]] {
         let mut world = World::new();
-        world.revoke(
-            0,
-            "app",
-            Target { names: vec![RevokedName::new("app")], ..Target::default() },
-        );
+        world.revoke_name(0, "app", Role::Client);
         world.grant(0, "app", Role::Client);
         world.join(world.grants.len() - 1);
         for _ in 0..2 {
@@ -349,7 +401,7 @@ fn a_dismissed_issuer_that_returns_retires_until_it_gets_the_keys_again() {
     world.deliver();
     assert!(matches!(world.issuers[2].open(), Err(CertError::Retired { .. })));
     let cas = world.open(0).export_cas().unwrap().unwrap();
-    Pki::import_cas(&world.issuers[2].layout, &cas, unix_time()).unwrap();
+    Pki::import_cas(&world.issuers[2].layout, &cas, now()).unwrap();
     ensure_own(&world.open(2)).unwrap();
     world.up.push(2);
     world.settle();
@@ -374,9 +426,9 @@ fn a_successor_that_hears_late_of_a_dismissal_of_its_name_goes_on() {
     world.lose();
     world.grant(0, "issuer2", Role::Member);
     world.join(world.grants.len() - 1);
-    // As an earlier release does, it takes the records without the revoked names.
-    let (records, _) = world.open(0).records_unlike(&[0; 256], 0).unwrap();
-    world.open(2).merge_records(&records).unwrap();
+    // As an earlier release does, it joins without taking the revoked names.
+    let successor = certs::MachineId::of(&world.held.last().unwrap().info).unwrap();
+    world.open(2).set_machine_id(successor).unwrap();
     world.call(2, 0, &Revoked::default());
     world.deliver();
     assert!(world.is_informed(2));
