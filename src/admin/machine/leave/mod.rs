@@ -72,6 +72,9 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         ));
     }
     let config = local_member::config(&machine)?;
+    if let Some(config) = &config {
+        super::clone::refuse(&machine, config)?;
+    }
     let voters = config.as_ref().map_or(Ok(None), Voters::around)?;
     let without_quorum = voters.as_ref().filter(|voters| !voters.has_majority());
     if let Some(outage) = without_quorum.and_then(|voters| voters.outage(&machine.installation)) {

@@ -10,6 +10,7 @@ mod repair;
 mod repeated;
 mod sole_store;
 
+use super::clone::{self, Original};
 use super::enrolment::{Enrolment, NewKeys, Root, other_root};
 use crate::args::Args;
 use crate::cert::context::{self, Context};
@@ -177,6 +178,9 @@ impl<'a> Member<'a> {
 
     /// Repairs the member, which may take the place of a dead one of its name.
     pub(crate) fn rejoin(mut self) -> Result<Report, CommandError> {
+        if self.token.is_none() {
+            clone::refuse(&self.machine, &self.present)?;
+        }
         if let Some(token) = &self.token {
             if token.prepared.is_some() {
                 return Err(CommandError::NeedsToken(format!(
@@ -201,7 +205,15 @@ impl<'a> Member<'a> {
         let store = stored_identity(&self.present).filter(|_| self.machine.is_set_up());
         let root = Root::of(&token, &layout);
         let is_for_this_member = root == Root::Same && self.present.member.name == token.name;
-        let loss = if is_for_this_member { None } else { self.loss_by_leaving(&token)? };
+        let original = Original::of(&self.machine, &self.present)?;
+        if let Some(original) = original.as_ref().filter(|_| is_for_this_member || !force) {
+            return Err(original.refusal(&self.machine));
+        }
+        let loss = if is_for_this_member || original.is_some() {
+            None
+        } else {
+            self.loss_by_leaving(&token)?
+        };
         if !force {
             self.check_token(&token, root, store.is_some(), loss.as_ref())?;
         }

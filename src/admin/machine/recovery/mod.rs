@@ -124,6 +124,9 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         bump.ok_or_else(|| CommandError::Usage(format!("--bump-revision is 1 to {MAX_BUMP}")))?;
     let timeout = args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
     let machine = machine(&source, args, context)?;
+    if let Some(config) = machine.config().ok().filter(|_| !args.on(&FORCE)) {
+        super::clone::refuse(&machine, &config)?;
+    }
     let _inherited = umask(Mode::from_raw_mode(0o077));
 
     let mut recovery = Recovery::prepare(machine, source, args, context)?;

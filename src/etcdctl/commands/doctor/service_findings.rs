@@ -12,8 +12,9 @@ use super::survey::Survey;
 use super::units::Units;
 use etcd_admin::checklist::{Finding, Severity};
 use etcd_admin::is_foreign;
-use etcd_config::{Policy, unknown_backup_variables};
-use etcd_installation::{Advice, Installation};
+use etcd_base::types::pki_files::DEFAULT_DIR;
+use etcd_config::{MemberFile, Policy, unknown_backup_variables};
+use etcd_installation::{Advice, CertTask, Installation};
 use etcd_lifecycle::Cause;
 
 /// Returns whether this machine's member needs more than a start.
@@ -84,10 +85,15 @@ pub(super) fn check(facts: &Facts, report: &mut Report) -> bool {
     }
     let mut listens = service.config.iter().flat_map(|config| &config.member.listen_peer_urls);
     let lost = listens.find(|url| is_foreign(url));
-    if let Some(url) = lost.filter(|_| !is_running && has_data && found.responder.is_none()) {
+    let original = original(service, survey);
+    let is_moved = found.responder.is_none() || original.is_some();
+    if let Some(url) = lost.filter(|_| !is_running && has_data && is_moved) {
         let finding =
             finding.evidence([format!("this machine does not have the address of {url}")]);
-        report.add(after_move(survey, finding, on));
+        report.add(match original {
+            Some(name) => as_clone(finding, &name, service.is_unit(), on),
+            None => after_move(survey, finding, on),
+        });
         return true;
     }
     let needs_repair =
@@ -107,6 +113,24 @@ pub(super) fn check(facts: &Facts, report: &mut Report) -> bool {
         report.add_all(advise(finding, on, found, start, awaited));
     }
     needs_repair || needs_owner
+}
+
+/// The name of the member whose files this machine has, if that member responds.
+fn original(service: &LocalService, survey: &Survey) -> Option<String> {
+    let file = MemberFile::read(service.config.as_ref()?.member.member_file.as_ref()?).ok()??;
+    survey.probe_of(file.member).map(|_| file.name)
+}
+
+fn as_clone(finding: Finding, name: &str, has_unit: bool, on: &Installation) -> Finding {
+    let dir = on.pki_dir().unwrap_or_else(|| DEFAULT_DIR.into());
+    let keep_off = format!("Keep the clone off. It has {name}'s data and private keys:");
+    finding
+        .evidence([format!("this machine is a clone of {name}, which is running elsewhere")])
+        .advise(keep_off, &Advice::KeepOff, on)
+        .remedy(
+            "Or make the clone a new member, with a token for a new name:",
+            CertTask::JoinAnew { now: has_unit }.command(&dir),
+        )
 }
 
 /// The other members' addresses may have changed too, which cannot be told from their being down.
