@@ -27,6 +27,7 @@ fn the_go_etcd_refuses_exactly_the_revoked_clients() {
         revert.arg("--client-crl-file").arg(own.path("client.crl"));
         let said = CommandOutput::of(&revert.output().unwrap()).good().stderr;
         assert!(said.contains(&flag), "{said}");
+        assert!(said.contains("a revoked holder may have other certificates"), "{said}");
         for folder in [reference::newest(), reference::patched()] {
             let server = own.server_of(&Kind::Reference(folder), &[&flag]);
             assert!(request(own, &server.url(), Some("clients/admin"), "/version").is_some());

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use crate::data_dir::path;
 use etcd_base::args::{Flag, Parsed};
 use etcd_base::files::{self, Access, Reading, Replacement};
+use etcd_base::types::certificate::is_identity_entry;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::pki_files::DEFAULT_DIR;
 use etcd_command::failure::{ExitKind, Failure};
@@ -36,7 +37,7 @@ pub(super) fn convert(parsed: &Parsed, data_dir: &Path) -> Result<(), Failure> {
             continue;
         }
         let shown = target.display();
-        write(&sources, files::pinned(data_dir), side).map_err(|error| {
+        let has_holders = write(&sources, files::pinned(data_dir), side).map_err(|error| {
             let text = format!(
                 "the store is reverted to the format of the Go etcd, but {shown} could not be \
                  written: {error}; fix that, and run this again"
@@ -47,6 +48,16 @@ pub(super) fn convert(parsed: &Parsed, data_dir: &Path) -> Result<(), Failure> {
             "start the Go etcd with --{}={shown}, which was generated from {sources:?}",
             flag.name
         );
+        if has_holders {
+            eprintln!(
+                "warning: the list revokes holders by name or by file, but the Go etcd rejects only the \
+                 serial numbers that an issuer had on record. If the CAs were recovered, or an issuer \
+                 was lost, a revoked holder may have other certificates, which the Go etcd admits. \
+                 Before you start the Go etcd, run `etcd cert revoke FILE` for each such certificate, \
+                 and then repeat `etcdutl revert`. If you do not have those files, start this program \
+                 again and replace the CAs first"
+            );
+        }
     }
     Ok(())
 }
@@ -55,7 +66,8 @@ fn converted_file(data_dir: &Path, side: Side) -> PathBuf {
     passed_crl_file(data_dir, side.as_str()).with_extension("der")
 }
 
-fn write(sources: &[PathBuf], data_dir: &Path, side: Side) -> Result<(), Box<dyn Error>> {
+/// Returns whether the list has entries that the Go etcd does not understand.
+fn write(sources: &[PathBuf], data_dir: &Path, side: Side) -> Result<bool, Box<dyn Error>> {
     let mut lists = Vec::new();
     for source in sources {
         let name = source.display().to_string();
@@ -74,5 +86,6 @@ fn write(sources: &[PathBuf], data_dir: &Path, side: Side) -> Result<(), Box<dyn
     }
     let access = Access::Exact { mode: 0o644, owner: None };
     let file = Replacement { path, temporary: path.with_extension("tmp"), contents, access };
-    Ok(files::replace(&[file], drop).map_err(|error| error.source)?)
+    files::replace(&[file], drop).map_err(|error| error.source)?;
+    Ok(lists.iter().flat_map(|list| &list.revoked).any(|it| is_identity_entry(&it.serial)))
 }
