@@ -33,8 +33,8 @@ class Cluster:
         self.kinds: set[str] = set()
         self.doctor_flags = ""
 
-    def new_host(self, number: int) -> Host:
-        host = Host([LAYERS / ("package" if self.setup.is_packaged else "programs")], self.subnet, number)
+    def new_host(self, number: int, *layers: Path) -> Host:
+        host = Host([*layers, LAYERS / ("package" if self.setup.is_packaged else "programs")], self.subnet, number)
         host.append("/etc/hosts", *(f"10.0.{self.subnet}.{4 + each} host{self.subnet}{each}" for each in range(1, 5)))
         if not self.setup.is_packaged:
             host.run("useradd --system --home-dir /var/lib/etcd etcd")
@@ -211,6 +211,13 @@ class Cluster:
         require(result.returncode and commands, f"`{refused}` does not advise {kind}: {result.stdout}{result.stderr}")
         self.kinds.add(kind)
         return commands[0]
+
+    def command_in(self, printed: str, kind: str, beginning: str) -> str:
+        """The first command with this beginning in a text, whether it is quoted or ends a line."""
+        command = re.search(rf"(?:`|: +|\n +)({re.escape(beginning)}[^`\n]*)", printed)
+        require(command, f"no `{beginning}` is advised in: {printed}")
+        self.kinds.add(kind)
+        return command[1]
 
     def follow(self, host: Host, command: str, typed: str | None = None, exit_code: int = 0) -> str:
         self.transcript.append(f"{host.name}# {command}")

@@ -8,6 +8,7 @@ import shutil
 import signal
 import subprocess
 import time
+import uuid
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, TypeVar
@@ -89,7 +90,7 @@ class Shell:
         )
         return result.stdout
 
-    def fails(self, command: str, saying: str = "") -> None:
+    def fails(self, command: str, saying: str = "") -> str:
         result = self.attempt(command)
         output = result.stdout + result.stderr
         has_failed = result.returncode != 0 and "timeout: sending signal" not in output
@@ -97,6 +98,7 @@ class Shell:
             has_failed and saying in output,
             f"on {self.name}, `{command}` must fail and say {saying!r}, but exits with {result.returncode}:\n{output}",
         )
+        return output
 
 
 class Host(Shell):
@@ -174,6 +176,13 @@ class Host(Shell):
         if disk:
             (self.folder / "upper").rename(disk)
         shutil.rmtree(self.folder)
+
+    def image(self, name: str) -> Path:
+        """A layer with a copy of what the host has written. Its clone has another machine ID."""
+        layer = WORK / f"{self.label}-{name}"
+        subprocess.run(["cp", "--archive", self.folder / "upper", layer], check=True)
+        (layer / "etc/machine-id").write_text(f"{uuid.uuid4().hex}\n")
+        return layer
 
     def entrance(self) -> list[str]:
         """Before its first boot, a host is entered by chroot."""

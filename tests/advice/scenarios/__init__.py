@@ -1,8 +1,20 @@
 from scenario import SCENARIOS
 
-from . import addresses, backups, certificates, machines, members, storage
+from . import addresses, backups, cert_commands, certificates, expiries, images, machines, members, storage
 
-__all__ = ["SAMPLE", "SCENARIOS", "addresses", "backups", "certificates", "machines", "members", "storage"]
+__all__ = [
+    "SAMPLE",
+    "SCENARIOS",
+    "addresses",
+    "backups",
+    "cert_commands",
+    "certificates",
+    "expiries",
+    "images",
+    "machines",
+    "members",
+    "storage",
+]
 
 # For the package, tests/packages/stories/life.py has old-backup and wiped-disk on a cluster that it forms anyway.
 SAMPLE = {

@@ -3,16 +3,19 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use etcd_installation::{Advice, ClientTask};
+use etcd_installation::{Advice, CertTask, ClientTask};
 
 /// The names of the variants. This does not compile unless all are listed.
 macro_rules! variants {
-    ($($advice:ident)*; $($task:ident)*) => {{
+    ($($advice:ident)*; $($task:ident)*; $($cert:ident)*) => {{
+        let _: fn(&CertTask) = |task| match task {
+            $(CertTask::$cert { .. })|* => {}
+        };
         let _: fn(&Advice) = |advice| match advice {
             $(Advice::$advice { .. })|*
             | Advice::Client { task: $(ClientTask::$task { .. })|*, .. } => {}
         };
-        [$(stringify!($advice),)* $(stringify!($task),)*]
+        [$(stringify!($advice),)* $(stringify!($task),)* $(concat!("Cert", stringify!($cert)),)*]
     }};
 }
 
@@ -25,7 +28,11 @@ fn every_kind_of_advice_has_a_scenario() {
         EnableBackups EncryptBackups StartArchive ReadBackupLog ReadPkiLog ScheduleRenewal
         EncryptArchive;
         Compact Defragment DisarmAlarms EnableAuthentication RemoveMember ListMembers ShowLoad
-        ShowSpace SaveSnapshot SaveBackup RunArchive ForgetBackup
+        ShowSpace SaveSnapshot SaveBackup RunArchive ForgetBackup;
+        Init InitCertificates InitAtAddress SetAddress Join JoinAnew JoinAsApplication Rejoin Leave
+        CreateMemberToken CreateClientToken ListTokens Serve Issue Sign Renew RenewAtNewIssuer
+        RenewNow AddHosts AddSharedName Revoke List Status RecoverCas RecoverBackup ReplaceCas
+        RotateCas
     };
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/advice/scenarios");
     let files = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
