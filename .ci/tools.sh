@@ -297,8 +297,7 @@ get_release() { # FOLDER COMMIT TOOL...
 }
 get_previous_release() { get_release "$cache/release-previous" "$(previous_commit)" etcdctl; }
 get_oldest_release() { get_release "$cache/release-oldest" "$oldest_commit"; }
-get_early_trust_release() {
-  [[ -n ${ETCD_EARLIER_DIR:-} ]] || cached "$cache/release-0.15.1" build_commit "${commit_of[0.15.1]}" etcdctl etcdutl
-}
+get_early_trust_release() { cached "$cache/release-0.15.1" build_commit "${commit_of[0.15.1]}" etcdctl etcdutl; }
+get_unmarked_release() { cached "$cache/release-0.20.0" build_commit "${commit_of[0.20.0]}" etcdctl etcdutl; }
 get_early_chart_release() { cached "$cache/release-0.7.0" build_commit "${commit_of[0.7.0]}"; }
 get_auth_job_release() { cached "$cache/release-0.18.0" build_commit "${commit_of[0.18.0]}" etcdctl etcdutl; }

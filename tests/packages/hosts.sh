@@ -47,11 +47,11 @@ move_three_hosts() {
   tell_story
 }
 
-trust_after_upgrade() {
-  [[ -n ${ETCD_EARLIER_DIR:-} ]] || fail "ETCD_EARLIER_DIR must name the programs of 0.15.1; .ci/run trust builds them"
-  git -C "$source" archive --prefix=earlier-sources/ "${commit_of[0.15.1]}" | tar -C "$work" -x
+tell_story_after() { # EARLIER-VERSION
+  [[ -n ${ETCD_EARLIER_DIR:-} ]] || fail "ETCD_EARLIER_DIR must name the programs of $1; .ci/run trust builds them"
+  git -C "$source" archive --prefix=earlier-sources/ "${commit_of[$1]}" | tar -C "$work" -x
   build_earlier "$work/earlier-sources" "$ETCD_EARLIER_DIR" "$work/earlier"
-  tell_story
+  tell_story EARLIER_VERSION="$1"
 }
 
 run_the_role() {

@@ -5,6 +5,7 @@ import sys
 from disasters import survive_disasters
 from go_hosts import move_three_hosts
 from hosts import set_up_namespaces
+from identity import identify_on_new_cluster, identify_on_upgraded_cluster
 from lab import Lab
 from life import live_on_three_hosts, live_with_one_issuer
 from role import run_the_role
@@ -23,6 +24,8 @@ STORIES = {
     "go_hosts": move_three_hosts,
     "trust": trust_new_cluster,
     "trust_upgraded": trust_upgraded_cluster,
+    "identity": identify_on_new_cluster,
+    "identity_upgraded": identify_on_upgraded_cluster,
     "ansible": run_the_role,
     "ansible_go": migrate_by_role,
     "rollout": roll_out,

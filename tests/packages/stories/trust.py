@@ -5,7 +5,7 @@ import re
 import shutil
 import subprocess
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from disasters import SAFE, backups_of, join_new_host, new_host_with, recover_on, save_trust_of
@@ -99,7 +99,7 @@ def upgrade_after(lab: Lab, form: Callable[[Lab], None]) -> None:
     (lab.layers, lab.install), lab.compares_outputs = current, True
     for number in (3, 2, 1):
         host = lab[number]
-        host.run("etcd --version | grep -F 0.15.1")
+        host.run(f"etcd --version | grep -F {os.environ['EARLIER_VERSION']}")
         shutil.copy(next(BUILT.glob("first/*.deb")), host.path("/root/etcd.deb"))
         install = "apt-get install -o Dpkg::Options::=--force-confold ./etcd.deb"
         host.run(f"DEBIAN_FRONTEND=noninteractive {install} && rm etcd.deb")
@@ -352,7 +352,7 @@ def retire_earlier_predecessor(lab: Lab) -> None:
     lab.ends_well(db1, db2, db3)
 
 
-def play_stories(lab: Lab) -> list[str]:
+def play_stories(lab: Lab, stories: Iterable[Callable[[Lab], None]]) -> list[str]:
     """Each has a copy of the formed cluster, so a failure spoils no other. It returns those that have failed."""
     lab.ends_well(*lab.three())
     power_off(*lab.three())
@@ -362,7 +362,7 @@ def play_stories(lab: Lab) -> list[str]:
     for number, (disk, *_) in layers.items():
         lab.machines.pop(number).destroy(disk)
     failed = []
-    for story in (revocations, retirements, successors, policy, total_loss, earlier_steps):
+    for story in stories:
         for folder in (CLIENT, HOLDERS, SAFE):
             shutil.rmtree(folder)
             copy(folder, FORMED / folder.name)
@@ -378,14 +378,17 @@ def play_stories(lab: Lab) -> list[str]:
     return failed
 
 
+STORIES = (revocations, retirements, successors, policy, total_loss, earlier_steps)
+
+
 def trust_new_cluster(lab: Lab) -> None:
     form_used_cluster(lab)
-    failed = play_stories(lab)
+    failed = play_stories(lab, STORIES)
     require(not failed, f"on the new cluster: {failed}")
 
 
 def trust_upgraded_cluster(lab: Lab) -> None:
     upgrade_after(lab, form_used_cluster)
-    failed = play_stories(lab)
+    failed = play_stories(lab, STORIES)
     retire_earlier_predecessor(lab)
     require(not failed, f"on the upgraded cluster: {failed}")
