@@ -405,6 +405,10 @@ where
             // Check revocation first: it may have happened while we waited for the preface.
             distrust = self.distrusted(ready.accepted.as_ref(), &ready.identity) => {
                 self.report_distrust(remote, &distrust);
+                // The client may have a renewed certificate, so it must see an error that it retries.
+                if !distrust.is_revoked {
+                    return Ok(());
+                }
                 connection.close_revoked();
                 REVOKED_DRAIN
             }

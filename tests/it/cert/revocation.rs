@@ -137,10 +137,11 @@ fn a_rotation_names_and_closes_old_connections_and_a_revocation_the_new_ones() {
         Some(rotate("finish", "--timeout=0s")).filter(|it| it.code == Some(0))
     });
     assert!(finished.stderr.contains("the client \"app\" at 127."), "{}", finished.stderr);
-    assert!(!thief.wait_end().success());
     let dropped = "the CA of its certificate is no longer trusted";
     eventually("the line", || member.output().into_iter().find(|line| line.contains(dropped)));
     sees(&certs, &at, &watcher, "between");
+    assert!(!thief.output().iter().any(|line| line.contains("between")));
+    thief.kill();
     certs.run(&["revoke", "app"]).good();
     assert!(!watcher.wait_end().success());
     eventually("the line about it", || (closed(&member) == 1).then_some(()));
