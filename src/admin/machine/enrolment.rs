@@ -301,7 +301,10 @@ pub(crate) fn other_root(layout: &Layout, harm: Option<&str>) -> CommandError {
     let root = root.display();
     CommandError::Failed(match harm {
         Some(harm) => {
-            format!("the token is from another CA than this machine's CA ({root}), and {harm}")
+            format!(
+                "the token is from another CA than this machine's CA ({root}), and {harm} If the token \
+                 is only older than a CA rotation, create a new token instead."
+            )
         }
         None => format!(
             "{root} does not match the token: the file is from another CA, or predates a CA \

@@ -185,7 +185,7 @@ impl AllIssuers {
     pub fn warnings(&self) -> Vec<String> {
         let warning = |(url, error): &(Url, String)| {
             format!(
-                "the issuer at {url} is unreachable ({error}). A revocation by name also covers what \
+                "the issuer at {url} is unreachable ({error}). The revocation also covers what \
                  that issuer has signed, and the issuer learns of the revocation when it is back. \
                  If its machine may have been stolen, replace the CAs"
             )

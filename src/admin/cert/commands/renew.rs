@@ -11,10 +11,11 @@ use crate::machine::applications::{self, APPLICATIONS_DIR};
 use crate::machine::service;
 use crate::report::Report;
 use etcd_base::args::flags;
+use etcd_base::types::clock::unix_time;
 use etcd_base::types::hash::sha256;
 use etcd_cluster::renewal::{Outcome, Poll, Renewal, Signer, TrustUpdater};
 use etcd_command::Command;
-use etcd_installation::CertTask;
+use etcd_installation::{CertTask, RotationStep};
 use etcd_pki::certs::{
     Action, Cas, CertError, CertificateInfo, Files, Layout, Pki, Reason, ServerNames, Step,
     TrustState, Verdict, Wanted, certificates_in,
@@ -248,7 +249,20 @@ fn update_trust(layout: &Layout, known: &IssuerAddress) -> Result<(Poll, Action)
     others.issuers.retain(|url| !known.issuers.contains(url));
     let more = context::block_on(updater.poll(&others, 0))??.responses;
     poll.responses.extend(more.into_iter().filter(|(_, response)| response.is_ok()));
+    let now = unix_time().as_secs().cast_signed();
+    let has_expired = certificates_in(&layout.root())
+        .iter()
+        .map(|root| root.not_after)
+        .max()
+        .is_some_and(|end| end < now);
     match poll.install(layout) {
+        Err(IssuerError::Unreachable(_)) if has_expired => Err(CommandError::Failed(format!(
+            "the root CA in {} has expired, so no certificate can be renewed. Unless that is done, \
+             replace the CAs with {} on the machine that has the root key. Then this machine needs a \
+             new token: a member for `etcd rejoin`, and a client for `etcd join`",
+            layout.root().display(),
+            CertTask::RotateCas(RotationStep::Start).elsewhere(layout.dir())
+        ))),
         Err(error @ IssuerError::Unreachable(_)) => Err(CommandError::Failed(format!(
             "{error}. Start an issuer, or specify another with --issuer URL"
         ))),

@@ -34,6 +34,10 @@ impl CaHierarchy {
         let absent = |path: &Path| no_ca(&self.certificates, path.to_owned());
         let text = read(&certificate)?.ok_or_else(|| absent(&certificate))?;
         let key = Key::read(&key)?.ok_or_else(|| absent(&key))?;
+        // Without a directory of the issuer's own, the member writes another machine's new CAs here.
+        if certificates_in(&certificate).first().is_some_and(|ca| ca.public_key != key.public()) {
+            return Err(CertError::Superseded { path: self.keys.ca_dir() });
+        }
         Ca::load(&certificate.display().to_string(), &text, key)
     }
 

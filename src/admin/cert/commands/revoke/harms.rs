@@ -12,7 +12,7 @@ use etcd_command::guard::{Harm, Plan};
 use etcd_config::Config;
 use etcd_installation::CertTask;
 use etcd_lifecycle::ListedMember;
-use etcd_pki::certs::{CertificateInfo, Layout, Pki, Purpose, certificates_in};
+use etcd_pki::certs::{CertificateInfo, Layout, Pki, Purpose, certificates_in, member_mark};
 use etcd_pki::issuer::{Cluster, Holdings, Target};
 
 /// What the records say of a revocation. It does not keep them locked while members are called.
@@ -39,7 +39,12 @@ impl Impact {
             }
         }
         for name in &target.names {
-            plan.change(format!("revoke all tokens and other certificates of {:?}", name.name));
+            let whose =
+                if name.mark == member_mark(&name.name) { "" } else { "the clients named " };
+            plan.change(format!(
+                "revoke all tokens and other certificates of {whose}{:?}",
+                name.name
+            ));
         }
         if let Some(cause) = loss_of_access(pki.layout(), &covered) {
             plan.harm(Harm::Access, cause);
