@@ -41,7 +41,8 @@ def mistaken_revocations(cluster: Cluster) -> None:
     cluster.follow(db1, renew)
 
     refusal = db1.fails(f"etcd cert revoke ap {pki}")
-    require(" app " in cluster.follow(db1, cluster.command_in(refusal, "cert-list", "etcd cert list")), "app is missing")
+    listed = cluster.follow(db1, cluster.command_in(refusal, "cert-list", "etcd cert list"))
+    require(" app " in listed, f"app is not among: {listed}")
     refusal = db1.fails(f"etcd cert token revoke 00 {pki}")
     tokens = cluster.follow(db1, cluster.command_in(refusal, "cert-list-tokens", "etcd cert token list"))
     token = next(line.split()[0] for line in tokens.splitlines() if " app " in line)

@@ -74,8 +74,8 @@ def join_clone(cluster: Cluster, issuer: Host, original: Host) -> Host:
     clone = boot_clone(cluster, original, layer, "db4")
     saying = f"clone of {original.name}"
     eventually(lambda: require(saying in json.dumps(cluster.doctor(clone)), "doctor does not see the clone"))
-    for command in (f"leave {original.name} --yes", f"leave {original.name} --yes --force", "rejoin --yes", "recover --yes"):
-        clone.fails(f"etcd {command}", saying)
+    for command in (f"leave {original.name}", f"leave {original.name} --force", "rejoin", "recover"):
+        clone.fails(f"etcd {command} --yes", saying)
     token = token_in(issuer.run("etcd cert token create --role member --name db4"))
     refusal = clone.fails(f"etcd join {token} --now", saying)
     require("etcd leave" not in refusal, f"the original is to leave: {refusal}")

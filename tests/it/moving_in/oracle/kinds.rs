@@ -107,14 +107,14 @@ pub(super) fn defined(minor: u32) -> Kinds {
     let requests = REQUESTS.map(|(_, name, minors)| (name, minors));
     let entries = || requests.iter().chain(&OTHER_ENTRIES);
     let mut kinds = Kinds::new();
-    for (place, listed) in [
+    for (side, listed) in [
         ("before", Vec::from_iter(entries())),
         ("after", Vec::from_iter(entries())),
         ("database", Vec::from_iter(&RECORDS)),
         ("snap", Vec::from_iter(&MEMBER_RECORDS)),
     ] {
         let known = listed.into_iter().filter(|(_, minors)| minors.contains(&minor));
-        kinds.extend(known.map(|(name, _)| format!("{place}: {name}")));
+        kinds.extend(known.map(|(name, _)| format!("{side}: {name}")));
     }
     kinds
 }
@@ -122,9 +122,9 @@ pub(super) fn defined(minor: u32) -> Kinds {
 /// What a stopped member has. Fails on anything that no release is known to have.
 pub(super) fn found(data: &Path) -> Kinds {
     let wal = GoWal::read(data);
-    let place = |entry: &Entry| if entry.index <= wal.snapshot { "before" } else { "after" };
+    let side = |entry: &Entry| if entry.index <= wal.snapshot { "before" } else { "after" };
     let mut kinds =
-        Kinds::from_iter(wal.entries.iter().map(|it| format!("{}: {}", place(it), kind_of(it))));
+        Kinds::from_iter(wal.entries.iter().map(|it| format!("{}: {}", side(it), kind_of(it))));
     let path = database(data);
     let contents = Contents::read(File::open(&path).unwrap(), &path, false).unwrap();
     for bucket in contents.bolt().buckets() {
