@@ -22,6 +22,7 @@ use crate::certs::{
 };
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::hash::sha256;
+use etcd_base::types::hex::hex;
 use etcd_base::types::url::Url;
 use etcd_net::transport::{Pin, signed_by};
 use etcd_proto::enrol::{self, SyncAnswer, SyncRequest, SyncState};
@@ -248,8 +249,13 @@ fn revoked_state(pki: &Pki, caller: &SyncState) -> Result<SyncAnswer, CertError>
         ..SyncAnswer::default()
     };
     if ![0, pki.revoked_names_digest()?].contains(&caller.revoked_names_digest) {
+        let names = pki.revoked_names()?;
+        let revoked = pki.revoked_serials()?;
+        let mut valid = pki.issued()?;
+        valid.retain(|info| names.iter().any(|name| name.covers(info)) && !info.is_among(&revoked));
         response.revoked_names = Some(enrol::RevokedNames {
-            names: pki.revoked_names()?.into_iter().map(Into::into).collect(),
+            names: names.into_iter().map(Into::into).collect(),
+            vouched: valid.iter().map(|info| hex(&info.serial)).collect(),
         });
     }
     Ok(response)

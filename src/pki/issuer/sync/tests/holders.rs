@@ -101,3 +101,14 @@ fn a_token_gives_nothing_after_a_revocation_that_its_issuer_has_missed() {
         assert_eq!(world.held.len(), count, "{role:?}");
     }
 }
+
+#[test]
+fn an_earlier_issuer_that_hears_late_of_a_revocation_is_told_what_was_enrolled_since() {
+    let mut world = World::new();
+    world.enrol(0, "app", Role::Client);
+    world.revoke_name(0, "app", Role::Client);
+    let again = world.enrol(0, "app", Role::Client);
+    world.call(1, 0, &Revoked::default());
+    let (_, response) = world.in_flight.pop().unwrap();
+    assert_eq!(response.revoked_names.unwrap().vouched, [hex(&world.held[again].info.serial)]);
+}

@@ -13,7 +13,6 @@ use crate::certs::{Key, Leaf, Lifetimes, Request, Validity};
 use crate::issuer::{
     Holder, Record, Role, Target, admin_text, dismissal, ensure_own, renewal_text,
 };
-use etcd_base::types::hex::hex;
 use etcd_net::transport::verify_chain;
 use etcd_proto::enrol::{Credential, Dismissed, EnrolRequest, RenewRequest};
 
