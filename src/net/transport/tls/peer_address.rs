@@ -10,13 +10,13 @@ use futures::stream::FuturesUnordered;
 use crate::transport::dns::Resolver;
 use crate::transport::hosts;
 use crate::transport::socket::lookup;
-use etcd_base::types::certificate::{CertificateInfo, is_reserved};
+use etcd_base::types::certificate::{CertificateInfo, HOLDER_DOMAIN};
 
 /// Accepts a certificate from `remote` if it has no SANs, an IP SAN equals the address, a DNS SAN
 /// resolves to it, or its reverse lookup matches a DNS SAN. The error has etcd's wording.
 pub async fn check(certificate: &CertificateInfo, remote: &str) -> Result<(), String> {
     let CertificateInfo { ip_addresses, dns_names, .. } = certificate;
-    if ip_addresses.is_empty() && dns_names.iter().all(|name| is_reserved(name)) {
+    if ip_addresses.is_empty() && dns_names.iter().all(|name| name.ends_with(HOLDER_DOMAIN)) {
         return Ok(());
     }
     // A peer on a Unix socket has no IP address to compare with its certificate's SANs.
@@ -29,9 +29,9 @@ pub async fn check(certificate: &CertificateInfo, remote: &str) -> Result<(), St
         return Ok(());
     }
     // Side by side, because a name that does not exist may take longer than the right one.
-    let names = dns_names
-        .iter()
-        .filter(|name| !name.contains('*') && !is_reserved(name) && hosts::get(name).is_none());
+    let names = dns_names.iter().filter(|name| {
+        !name.contains('*') && !name.ends_with(HOLDER_DOMAIN) && hosts::get(name).is_none()
+    });
     let mut lookups: FuturesUnordered<_> = names.map(|name| has(name, address)).collect();
     while let Some(is_match) = lookups.next().await {
         if is_match {
