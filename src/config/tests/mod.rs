@@ -350,7 +350,7 @@ fn help_and_version_succeed_and_misuse_prints_the_usage() {
     assert_eq!(help.code, 0);
     assert!(help.stdout.contains("--listen-client-urls") && help.stderr.starts_with("Usage:"));
     let version = run(&["-version"], &[("ETCD_SNAPSHOT_COUNT", "x")]).unwrap_err();
-    assert_eq!((version.code, version.stdout.lines().count()), (0, 5));
+    assert_eq!((version.code, version.stdout.lines().count()), (0, 6));
     assert!(run(&["--version=false"], &[]).is_ok());
     let misuse = run(&["--cors="], &[]).unwrap_err();
     assert!(misuse.stderr.starts_with("invalid value \"\" for flag -cors: URL scheme must be"));

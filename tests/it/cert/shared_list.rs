@@ -7,6 +7,7 @@ use etcd::certs::{Layout, Side};
 use etcd::config::{Tls, TlsLimits};
 use etcd::telemetry::metrics::Registry;
 use etcd::transport::{Credentials, Metrics};
+use etcd_base::types::certificate::is_identity_entry;
 
 use crate::cert::CertDir;
 use crate::cert::load::url;
@@ -19,7 +20,8 @@ use crate::support::server::{Kind, Server};
 use crate::support::wait::eventually;
 
 fn revoked(certs: &CertDir) -> usize {
-    Layout::of(&certs.path("")).trust_state().revoked.len()
+    let entries = Layout::of(&certs.path("")).trust_state().revoked;
+    entries.iter().filter(|entry| !is_identity_entry(entry)).count()
 }
 
 /// The directory of another machine, which has no CA keys.
