@@ -332,7 +332,9 @@ async fn play(orderly: bool, cases: &[(Pattern, Damage, Outcome)]) {
             let (outcome, said) = outcome(&subject, &path, expected_hash).await;
             let case = format!("orderly {orderly}: {what:?} of {}", path.display());
             eprintln!("{case}: {outcome:?} {said}");
-            if outcome != *expected {
+            // Which check comes first depends on what was flushed before a kill.
+            let is_more_exact = (outcome, *expected) == (Refuses, RefusesState);
+            if outcome != *expected && !is_more_exact {
                 failures.push(format!("{case}: expected {expected:?}, got {outcome:?}: {said}"));
             }
         }
