@@ -194,6 +194,8 @@ async fn a_store_converts_once_its_v2_authentication_is_off_wherever_it_is_kept(
         assert_says(&refusal(&mut old.cluster.members[0]), "etcdctl auth disable");
         old.start_go().await;
         old.tool(0, "2", &format!("{ctl} --username=root:pw auth disable"));
+        // A sole Go member may acknowledge its last entry before that entry is in the WAL.
+        old.tool(0, "2", &format!("{ctl} get --quorum /a/b"));
         old.kill_all();
         old.start_ours().await;
         assert_eq!(get(&address, "a/b"), expected);
