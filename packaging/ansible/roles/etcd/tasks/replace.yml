@@ -8,8 +8,9 @@
       ansible.builtin.pause:
         seconds: 1
 
-    # The package would repeat the check while the member is down. A purge would delete the data.
-    - name: Exchange Debian's packages
+    # The member is down between the two commands, so they are one task, and the package does not repeat the check.
+    # A purge would delete the data.
+    - name: Exchange Debian's packages # noqa: command-instead-of-module
       ansible.builtin.shell: >-
         apt-get remove --yes etcd-server etcd-client && apt-get install --yes {{ _etcd_package_name | quote }}
       environment:
