@@ -103,7 +103,7 @@ fn a_token_gives_nothing_after_a_revocation_that_its_issuer_has_missed() {
 }
 
 #[test]
-fn an_earlier_issuer_that_hears_late_of_a_revocation_is_told_what_was_enrolled_since() {
+fn an_earlier_issuer_that_hears_late_of_a_revocation_learns_what_was_enrolled_since() {
     let mut world = World::new();
     world.enrol(0, "app", Role::Client);
     world.revoke_name(0, "app", Role::Client);
