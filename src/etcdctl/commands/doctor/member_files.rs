@@ -155,7 +155,8 @@ pub(super) fn check(facts @ Facts { files, survey, now, .. }: &Facts, report: &m
     report.add(if files.has_expired_ca {
         let text = "Its CA has expired too. Unless this machine's clock is wrong, replace the CAs on \
             the one machine that has the root key:";
-        let finding = finding.advise(text, &Advice::RotateCas { step: RotationStep::Start }, on);
+        let there = if files.needs_token { &on.for_other_machines() } else { on };
+        let finding = finding.advise(text, &Advice::RotateCas { step: RotationStep::Start }, there);
         with_token(survey, finding, "If that was done on another machine", &files.name, on)
     } else if files.needs_token {
         with_token(survey, finding, "Unless this machine's clock is wrong", &files.name, on)
