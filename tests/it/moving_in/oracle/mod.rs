@@ -155,7 +155,9 @@ async fn compare_copies(mut old: OldCluster, random: &mut Rng) -> bool {
 fn after_any_past_both_programs_serve_the_same() {
     let number = |name, default: u64| std::env::var(name).map_or(default, |it| it.parse().unwrap());
     let first = number("ORACLE_FIRST", 1);
-    let count = number("ORACLE_SEEDS", 4);
+    // The seeds take the releases in turn, so fewer seeds than this cannot produce every kind.
+    let releases = u64::try_from(by_minor().len()).unwrap();
+    let count = number("ORACLE_SEEDS", releases);
     let seeds = Mutex::new(first..first + count);
     let next = || seeds.lock().next();
     let work = || {
@@ -170,7 +172,7 @@ fn after_any_past_both_programs_serve_the_same() {
     });
     let pasts: Option<Vec<_>> = pasts.into_iter().collect();
     let pasts = pasts.expect("a past has failed; its thread has the variables that repeat it");
-    for minor in by_minor().into_keys().filter(|_| count >= PARALLEL) {
+    for minor in by_minor().into_keys().filter(|_| count >= releases) {
         // An alarm of any release counts, so that some pasts can end without one.
         let found = pasts.iter().flat_map(|(last, kinds, _)| {
             kinds.iter().filter(move |kind| *last == minor || *kind == "database: alarm").cloned()
