@@ -148,8 +148,12 @@ impl OldCluster {
         self.cluster.wait_ready(member).await;
         if as_learner {
             let promote = format!("member promote {:x}", self.cluster.id(member).await);
+            // The Go etcd may report a failure for a forwarded promotion that took effect.
             eventually("the promotion", || {
-                try_etcdctl(&self.address(through), &promote).0.then_some(())
+                try_etcdctl(&self.address(through), &promote);
+                let (is_listed, list) = try_etcdctl(&self.address(through), "member list");
+                let is_voter = |line: &str| line.contains(&url) && line.ends_with("false");
+                (is_listed && list.lines().any(is_voter)).then_some(())
             });
             eventually("a voter", || try_etcdctl(&self.address(member), "get k").0.then_some(()));
         }
