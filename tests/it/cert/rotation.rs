@@ -138,8 +138,12 @@ fn a_member_that_is_down_blocks_a_rotation_unless_it_is_forced() {
     // A member that has renewed its certificates may be down while the old CAs are dropped.
     cluster.members[2].kill();
     renew(&cluster.app);
-    cluster.rotate("finish").good();
-    assert_ne!(subjects(&cluster.certs.path("ca.crt")), old);
+    let warnings = cluster.rotate("finish").good().json()["warnings"].to_string();
+    let named = ["m1", "m2", "m3"].map(|name| warnings.contains(&format!(r#"\"{name}\""#)));
+    assert_eq!(named, [false, false, true], "{warnings}");
+    let new = subjects(&cluster.certs.path("ca.crt"));
+    assert_ne!(new, old);
+    assert_eq!(subjects(&cluster.certs.home.dir().join("m2/pki/ca.crt")), new);
     cluster.members[2] = enrol::start(&home);
     eventually("every member to go by the new CAs alone", || all_ready(&cluster));
     enrol::three_voters(&cluster.certs, &cluster.addresses);

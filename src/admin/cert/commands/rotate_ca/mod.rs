@@ -65,6 +65,8 @@ cert rotate-ca finish",
 /// How long a CA rotation waits for the members if `--timeout` is not given.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long `finish` waits for members to drop the old CAs. A running member polls three times in it.
+const DROP_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let [verb] = args.rest.as_slice() else {
@@ -282,8 +284,11 @@ impl Rotation {
                 step.action = Action::Replaced;
             }
         }
+        drop(pki);
         let mut report = Report::default();
         report.steps(&last_of_each(steps));
+        let is_confirmed = !was_replaced || self.await_drop(trusted.generation, &mut report)?;
+        let done = if is_confirmed { done } else { "The keys of the old CAs are gone" };
         report.say(format!("\n{done} (generation {}).", trusted.generation));
         report.set("phase", trusted.phase.as_str().into());
         report.set("generation", trusted.generation.into());
@@ -302,6 +307,27 @@ impl Rotation {
         }
         report.next(&next);
         Ok(report)
+    }
+
+    /// Returns whether every member has loaded `generation`, and warns of the others.
+    fn await_drop(&self, generation: u64, report: &mut Report) -> Result<bool, CommandError> {
+        let deadline = Instant::now() + self.timeout.min(DROP_TIMEOUT);
+        loop {
+            let behind = self.view()?.behind(generation);
+            if behind.is_empty() {
+                return Ok(true);
+            }
+            if Instant::now() >= deadline {
+                report.warn(format!(
+                    "members may still trust the old CAs:\n  {}\nA member drops them when it next \
+                     reaches this machine's issuer. Check that with: {}",
+                    behind.join("\n  "),
+                    self.command(RotationStep::Status)
+                ));
+                return Ok(false);
+            }
+            context::block_on(async { tokio::time::sleep(POLL_INTERVAL).await })?;
+        }
     }
 
     fn status(&self) -> Result<Report, CommandError> {

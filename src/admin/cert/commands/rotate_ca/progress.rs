@@ -114,6 +114,13 @@ impl View {
         missing
     }
 
+    /// One line for each member that is not known to have loaded `generation`.
+    pub(super) fn behind(&self, generation: u64) -> Vec<String> {
+        let Ok(members) = &self.members else { return self.missing(false) };
+        let behind = members.iter().filter(|member| member.generation < Some(generation));
+        behind.filter_map(MemberState::missing).collect()
+    }
+
     /// One line for each certificate that must be renewed or revoked first.
     fn certificates(&self) -> impl Iterator<Item = String> {
         self.outstanding.iter().map(|info| {
