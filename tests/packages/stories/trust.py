@@ -335,6 +335,8 @@ def earlier_steps(lab: Lab) -> None:
 
 def form_with_successor(lab: Lab) -> None:
     form_used_cluster(lab)
+    # Certificates of that release name no machine, so an issuer knows only the machines that have polled it.
+    eventually(lab[3].run, "find /etc/etcd -path '*/ca/reports/*.json' | wc -l | grep -x 3")
     lab[1].crash()
     replace_db1(*lab.booted(1), lab[3])
     on_disk(1).is_served(lab[2])
