@@ -61,7 +61,7 @@ def pod_down(cluster):
     """A rollout begins while pod 0 cannot mount its volume."""
     volume = cluster.volume("etcd-0")
     away = volume.rename(volume.with_suffix(".away"))
-    cluster.kubectl("delete", "pod", "etcd-0", "--timeout=120s")
+    cluster.delete_pods("etcd-0")
     before = cluster.containers()
     check(sorted(before) == PODS[1:], f"{sorted(before)} run")
     cluster.helm(values={"podAnnotations": {"rollout": secrets.token_hex(4)}})
@@ -100,7 +100,7 @@ def scale(cluster):
 
 
 def all_pods(cluster):
-    cluster.kubectl("delete", "pod", *PODS, "--timeout=120s")
+    cluster.delete_pods(*PODS)
     cluster.settle()
     cluster.helm(values={"replicas": 0})
     eventually("the pods have ended", lambda: not cluster.pods(), 120)
@@ -247,7 +247,7 @@ def renewal(cluster):
     check(not set(first) & set(current), "a certificate was not renewed")
     check(cluster.containers() == before, "the renewal has restarted a pod")
     check_exec(cluster)
-    cluster.kubectl("delete", "pod", "etcd-1", "--timeout=120s")
+    cluster.delete_pods("etcd-1")
     cluster.await_pods()
     cluster.context = cluster.context_of("etcd-client")
     cluster.settle()

@@ -103,7 +103,17 @@ class Cluster:
             for pod in pods:
                 run("ctr", "tasks", "kill", "--signal=SIGSTOP", containers[pod].removeprefix("containerd://"))
         self.kubectl("delete", "pvc", *[f"data-{pod}" for pod in pods], "--wait=false")
-        self.kubectl("delete", "pod", *pods, "--timeout=120s", f"--grace-period={1 if abruptly else -1}")
+        self.delete_pods(*pods, grace_period=1 if abruptly else -1)
+
+    def delete_pods(self, *names, grace_period=-1):
+        """kubectl's own wait can miss a deletion if a new pod takes the name at once."""
+
+        def uids():
+            return {pod["metadata"]["uid"] for name, pod in self.pods().items() if name in names}
+
+        deleted = uids()
+        self.kubectl("delete", "pod", *names, "--wait=false", f"--grace-period={grace_period}")
+        eventually("the pods are deleted", lambda: deleted.isdisjoint(uids()), 120)
 
     def record(self):
         return self.get("configmap/etcd-cluster").get("data", {})

@@ -50,7 +50,7 @@ def replace_and_prune(cluster):
     cluster.kubectl("delete", *STATE)
     eventually("doctor misses the Secret", lambda: "secret/etcd-pki is missing" in cluster.doctor())
     cluster.kubectl("delete", "pvc", "data-etcd-0", "--wait=false")
-    cluster.kubectl("delete", "pod", *PODS, "--timeout=120s")
+    cluster.delete_pods(*PODS)
     cluster.helm()
     is_rebuilt(3)
     eventually("doctor is content", lambda: '"status":"ok"' in cluster.doctor())
