@@ -32,6 +32,7 @@ mod flags;
 pub mod fuzz;
 #[cfg(test)]
 mod generated;
+mod given;
 mod help;
 mod invisible;
 mod load;
@@ -47,6 +48,7 @@ pub mod stack;
 mod systemd_unit;
 #[cfg(test)]
 mod tests;
+mod transition;
 mod value;
 #[doc(hidden)]
 pub mod yaml;
@@ -83,6 +85,8 @@ pub use file::written::yaml_value;
 #[doc(hidden)]
 pub use flags::{server_flags, split_server_flags};
 #[doc(hidden)]
+pub use given::Given;
+#[doc(hidden)]
 pub use load::Launch;
 #[doc(hidden)]
 pub use member_file::{MemberFile, RecordedMember};
@@ -94,3 +98,5 @@ pub use policy::Policy;
 pub use settings::cipher_suites::supported as supported_suite;
 #[doc(hidden)]
 pub use systemd_unit::{Directives, Service, UnitSettings, last_start};
+#[doc(hidden)]
+pub use transition::OldWays;

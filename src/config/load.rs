@@ -14,7 +14,7 @@ use super::settings::{self, Config};
 use super::stack::{Entry, Layer, Stack};
 use super::{
     default_data_dir, derive, discovery_service, env, file, flags, help, invisible, member_file,
-    overrides, pki,
+    overrides, pki, transition,
 };
 use etcd_base::args::secret;
 use etcd_base::types::phrase::Phrase;
@@ -168,6 +168,9 @@ impl Launch {
                 diagnostics.errors.extend(self.warnings.iter().cloned());
                 Exit::invalid(&diagnostics)
             })?;
+        let warning = transition::apply(&mut loaded.config, &self.directory)
+            .map_err(|error| Exit::invalid(&Diagnostics::new(vec![error], Vec::new())))?;
+        loaded.warnings.extend(warning);
         loaded.notes.splice(0..0, notes);
         loaded.config.member.discovery_only = service.is_some();
         Ok(loaded)
@@ -175,11 +178,15 @@ impl Launch {
 
     /// What is valid of a configuration that does not load. No server may start with it.
     pub fn load_unchecked(&self) -> Config {
-        let file = self.file().as_deref().map(file::read).unwrap_or_default();
-        let entries = [file.entries, self.environment().entries, self.flags()].concat();
-        let mut stack = settings::defaults().with(&entries);
+        let mut stack = self.unchecked_stack();
         derive::derive(&mut stack, derive::default_host);
         Config::extract(&stack, UNINSPECTED, &mut Vec::new())
+    }
+
+    pub(super) fn unchecked_stack(&self) -> Stack {
+        let file = self.file().as_deref().map(file::read).unwrap_or_default();
+        settings::defaults()
+            .with(&[file.entries, self.environment().entries, self.flags()].concat())
     }
 
     /// Those warnings of [`Self::load`] that name a key or a variable which does not exist.

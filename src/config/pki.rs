@@ -11,7 +11,7 @@ use super::settings::tls::{ClientTls, PeerTls};
 use super::stack::{Layer, Stack};
 use super::value::{Bool, Text, Urls};
 use etcd_base::types::pki_files::{CLIENT_PORT, PEER_PORT};
-use etcd_base::types::url::{Scheme, Url};
+use etcd_base::types::url::Url;
 
 const FROM: &str = "--pki-dir";
 
@@ -123,7 +123,7 @@ impl Side {
 }
 
 fn with_https(url: &str) -> String {
-    let parsed = Url::parse(url).map(|url| Url { scheme: Scheme::Https, ..url });
+    let parsed = Url::parse(url).map(|url| url.with_tls());
     parsed.map_or_else(|_| url.to_owned(), |url| url.to_string())
 }
 

@@ -26,6 +26,7 @@ mod start;
 mod start_log;
 mod steps;
 mod stop;
+mod transition;
 mod watchdog;
 
 use std::sync::Arc;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Router;
 use futures::FutureExt;
 use tokio::sync::{Semaphore, watch};
 
@@ -17,6 +18,7 @@ use super::open_stores::{StoreOpener, Stores};
 use super::own_membership::{record_membership, show_if_moved, warn_if_moved};
 use super::service_status::{Phase, Serving, StatusReporter};
 use super::steps::{self, Entry, Steps};
+use super::transition::InTransition;
 use super::{
     certificates, conversion, declared_auth, hardening, listeners, master_keys, start_log, watchdog,
 };
@@ -32,9 +34,7 @@ use etcd_cluster::maintenance::{
     DefragmentParts, Defragmenter, DiskParts, DiskWatch, NearQuota, NearQuotaParts, QuotaWatch,
     publish,
 };
-use etcd_cluster::startup::{
-    GoLogEnd, Identity, check_not_replaced, local_address, watch_for_successor,
-};
+use etcd_cluster::startup::{Identity, check_not_replaced, local_address, watch_for_successor};
 use etcd_config::Config;
 use etcd_consensus::lessor::{Lessor, LessorParts};
 use etcd_consensus::{self as consensus, Node, PeerIdentity, Settings};
@@ -127,11 +127,13 @@ pub(super) async fn start(
     // changed while this member was down.
     let credentials = certificates::start(&bound, config, &node, &reporter, &registry, supervisor);
     let go_log = pending.as_ref().map(|pending| pending.log_end(identity));
+    let transition = InTransition::of(config, &bound);
+    let progress = transition.as_ref().map(|it| it.router(&backend)).unwrap_or_default();
     serve_before_quorum(
         &mut bound,
         config,
         served_before,
-        go_log,
+        progress.merge(interim::go_log(go_log)),
         pod.as_ref(),
         &backend,
         supervisor,
@@ -148,6 +150,9 @@ pub(super) async fn start(
     confirm(&mut data_dir)?;
     record_membership(config, identity, &node, supervisor).await;
     show_if_moved(config, &node, &registry).await;
+    if let Some(transition) = transition {
+        transition.follow(config, &backend, supervisor);
+    }
     watch_damage(config, &bound, &parts).await;
     health.send_replace(Health::Serving);
     bound.serve(&backend, config, supervisor)?;
@@ -259,12 +264,12 @@ async fn serve_before_quorum(
     bound: &mut Listeners,
     config: &Config,
     served_before: bool,
-    go_log: Option<GoLogEnd>,
+    more_peer_routes: Router,
     pod: Option<&Pod>,
     backend: &Arc<Backend>,
     supervisor: &Supervisor,
 ) -> Result<(), ServerError> {
-    bound.serve_peers(&peer::router(backend).merge(interim::go_log(go_log)), supervisor)?;
+    bound.serve_peers(&peer::router(backend).merge(more_peer_routes), supervisor)?;
     backend.node.peers().serve_tunnels(peer::services(backend));
     if served_before {
         warn_if_moved(config, &backend.node).await;

@@ -45,7 +45,7 @@ pub fn json(body: &impl Serialize) -> Response {
 }
 
 /// A 200 response whose JSON body ends with a newline.
-pub(crate) fn json_line(body: &impl Serialize) -> Response {
+pub fn json_line(body: &impl Serialize) -> Response {
     let kind = HeaderValue::from_static("application/json");
     // A buffer that grows would be in memory twice for a moment.
     let mut length = Length(1);

@@ -22,6 +22,8 @@ pub enum EtcdError {
     InvalidToken,
     UserEmpty,
     UserNotFound,
+    UserExists,
+    RoleExists,
     PermissionDenied,
     OldAuthRevision,
 
@@ -64,6 +66,8 @@ impl EtcdError {
             Self::InvalidToken => AtEnd("invalid auth token"),
             Self::UserEmpty => AtEnd("user name is empty"),
             Self::UserNotFound => AtEnd("user name not found"),
+            Self::UserExists => AtEnd("user name already exists"),
+            Self::RoleExists => AtEnd("role name already exists"),
             Self::PermissionDenied => AtEnd("permission denied"),
             Self::OldAuthRevision => AtEnd("revision of auth store is old"),
             Self::NoLeader => Anywhere("no leader"),

@@ -31,5 +31,6 @@ pub mod schedule;
 pub mod shell;
 pub mod signatures;
 pub mod tls_settings;
+pub mod transition;
 pub mod url;
 pub mod version;

@@ -2,8 +2,11 @@
 
 use std::path::PathBuf;
 
+use serde::{Deserialize, Serialize};
+
 /// The certificates and verification rules of one end of a TLS connection.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
 pub struct Tls {
     /// The certificate chain to present, in PEM.
     pub cert_file: Option<PathBuf>,
@@ -29,6 +32,11 @@ pub struct Tls {
     pub allowed_hostname: Vec<String>,
     /// Whether to skip the check that a peer's address is among its certificate's SANs.
     pub skip_client_san_verify: bool,
+    /// During a transition to the built-in CAs: the port's earlier settings, which hold beside these.
+    /// They name a certificate only if that is still to be presented.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub old: Option<Box<Tls>>,
 }
 
 impl Tls {

@@ -55,6 +55,20 @@ pub enum UrlError {
 }
 
 impl Url {
+    /// The same address with `https` or `unixs`.
+    #[must_use]
+    pub fn with_tls(&self) -> Self {
+        let scheme = if self.scheme.is_unix() { Scheme::Unixs } else { Scheme::Https };
+        Self { scheme, authority: self.authority.clone() }
+    }
+
+    /// The same address with `http` or `unix`.
+    #[must_use]
+    pub fn without_tls(&self) -> Self {
+        let scheme = if self.scheme.is_unix() { Scheme::Unix } else { Scheme::Http };
+        Self { scheme, authority: self.authority.clone() }
+    }
+
     /// Parses one URL, ignoring surrounding whitespace.
     pub fn parse(text: &str) -> Result<Self, UrlError> {
         let text = text.trim();

@@ -20,6 +20,7 @@ mod rejoin;
 mod repair_messages;
 mod resolve;
 mod successor;
+mod transition;
 
 pub use awaited_recovery::awaited_recovery_file;
 pub use discovery::DiscoveryError;
@@ -42,3 +43,4 @@ pub use repair_messages::{
     DEFAULTS_3_3_PATH, REPAIR_PATH, Refusal, RepairRequest, STANDING_PATH, Step,
 };
 pub use successor::{check_not_replaced, watch_for_successor};
+pub use transition::progress_at;

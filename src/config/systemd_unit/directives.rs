@@ -12,6 +12,9 @@ pub struct Directives(Vec<Directive>);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Directive {
+    /// Whether it is in `[Unit]`.
+    #[serde(default)]
+    is_of_unit: bool,
     key: String,
     pub(super) value: String,
     /// `PATH:LINE`.
@@ -22,6 +25,14 @@ impl Directives {
     /// Adds the text of a file of `unit`.
     pub fn add(&mut self, unit: &str, path: &Path, text: &str) {
         self.0.extend(parse(unit, path, text));
+    }
+
+    /// The section, key, value and source of every assignment.
+    pub fn all(&self) -> impl Iterator<Item = (&str, &str, &str, &str)> {
+        self.0.iter().map(|it| {
+            let section = if it.is_of_unit { "Unit" } else { "Service" };
+            (section, it.key.as_str(), it.value.as_str(), it.source.as_str())
+        })
     }
 
     /// The value of a setting that is no list.
@@ -71,6 +82,7 @@ impl Directives {
 fn parse(unit: &str, path: &Path, text: &str) -> Vec<Directive> {
     let mut directives = Vec::new();
     let mut is_read = false;
+    let mut is_of_unit = false;
     let text = with_unix_line_ends(text.trim_start_matches('\u{feff}'));
     let mut lines = (1..).zip(text.lines()).filter(|(_, line)| !is_comment(line));
     while let Some((number, line)) = lines.next() {
@@ -79,11 +91,13 @@ fn parse(unit: &str, path: &Path, text: &str) -> Vec<Directive> {
             line = format!("{head} {}", lines.next().map_or("", |(_, next)| next.trim()));
         }
         if line.starts_with('[') {
-            is_read = line == "[Service]" || line == "[Unit]";
+            is_of_unit = line == "[Unit]";
+            is_read = is_of_unit || line == "[Service]";
         } else if let Some((key, value)) = line.split_once('=').filter(|_| is_read) {
             let key = key.trim().to_owned();
             let value = specifiers(unit, value.trim());
             directives.push(Directive {
+                is_of_unit,
                 key,
                 value,
                 source: format!("{}:{number}", path.display()),

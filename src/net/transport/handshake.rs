@@ -20,10 +20,11 @@ use super::tls::credentials::Credentials;
 use super::tls::distrust::Accepted;
 use super::tls::peer_address;
 use super::tls::server_name::{RewrittenHello, with_hello};
-use super::tls::verify;
+use super::tls::verify::{self, Voucher};
 use etcd_base::types::certificate::CertificateInfo;
 use etcd_base::types::clock::rfc3339;
 use etcd_base::types::hex::hex;
+use etcd_base::types::transition::Transition;
 
 /// The TLS record type `handshake`, the first byte of every TLS connection (RFC 8446, section 5.1).
 const TLS_HANDSHAKE: u8 = 0x16;
@@ -43,10 +44,18 @@ pub(super) struct Ready {
     pub(super) stream: Prefixed<Stream>,
     pub(super) protocol: Protocol,
     pub(super) identity: Identity,
-    /// The client's certificates, and when the handshake began.
-    pub(super) accepted: Option<(Accepted, std::time::Instant)>,
+    /// `None` if nothing can end the client's admission.
+    pub(super) admission: Option<Admission>,
     /// The name of the negotiated key exchange group; `None` without TLS.
     pub(super) group: Option<&'static str>,
+}
+
+/// Why a client was admitted.
+pub(super) enum Admission {
+    /// By these certificates, in a handshake that began then.
+    Certificates(Accepted, std::time::Instant),
+    /// Only because of a transition. The words say how it has connected.
+    OldWay(String),
 }
 
 /// Why a connection was refused before its first request.
@@ -108,13 +117,16 @@ pub(super) async fn negotiate(
 ) -> Result<Ready, Rejected> {
     let is_tls = |bytes: &[u8]| bytes.first() == Some(&TLS_HANDSHAKE);
     let stream = Prefixed::sniff(stream, HTTP2.len(), is_tls).await.map_err(|e| lost(&e))?;
+    let transition = accepts.credentials.as_ref().and_then(Credentials::transition);
     match &accepts.credentials {
         _ if stream.first_bytes().is_empty() => Err(Rejected::unused()),
         Some(credentials) if is_tls(stream.first_bytes()) => {
             // Boxed, so that only a connection in its TLS handshake pays for this large future.
             Box::pin(encrypt(stream, remote, credentials)).await
         }
-        _ if !accepts.plain => Err(refuse_plaintext(stream).await),
+        _ if !accepts.plain || transition == Some(Transition::Closed) => {
+            Err(refuse_plaintext(stream).await)
+        }
         None if is_tls(stream.first_bytes()) => Err(Rejected::new(
             "tls_on_plaintext",
             "client sent a TLS handshake to a plaintext listener; use http:// in the client's endpoint, \
@@ -123,7 +135,8 @@ pub(super) async fn negotiate(
         _ => {
             let protocol = by_first_bytes(&stream);
             let identity = Identity { certificate: None, remote, tls: false };
-            Ok(Ready { stream, protocol, identity, accepted: None, group: None })
+            let admission = transition.map(|_| Admission::OldWay("in plaintext".to_owned()));
+            Ok(Ready { stream, protocol, identity, admission, group: None })
         }
     }
 }
@@ -174,7 +187,8 @@ async fn encrypt(
         server_name: server_name.clone(),
         ..failed(&error)
     })?;
-    let certificate = match peer.certificate {
+    let mut certificate = match peer.certificate {
+        _ if peer.voucher == Voucher::Nobody => None,
         Some(certificate) => Some(certificate),
         None => presented(&tls)?,
     };
@@ -185,9 +199,20 @@ async fn encrypt(
             ..Rejected::new("source", error)
         })?;
     }
+    let admission = match &certificate {
+        None => {
+            credentials.transition().map(|_| Admission::OldWay("without a certificate".to_owned()))
+        }
+        Some(old) if peer.voucher == Voucher::OldCa => {
+            Some(Admission::OldWay(format!("with the old certificate {:?}", old.name())))
+        }
+        Some(_) => Accepted::of(tls.get_ref().1.peer_certificates(), Purpose::Client)
+            .map(|accepted| Admission::Certificates(accepted, begun)),
+    };
+    if peer.voucher == Voucher::OldCa && !credentials.passes_on_old_certificates() {
+        certificate = None;
+    }
     let identity = Identity { certificate, remote, tls: true };
-    let accepted =
-        Accepted::of(tls.get_ref().1.peer_certificates(), Purpose::Client).zip(Some(begun));
     let negotiated = tls.get_ref().1.alpn_protocol().map(<[u8]>::to_vec);
     let (least, by_alpn) = match negotiated.as_deref() {
         Some(b"h2") => (0, Some(Protocol::Http2)),
@@ -201,7 +226,7 @@ async fn encrypt(
     let stream: Stream = Box::new(tls);
     let stream = Prefixed::sniff(stream, least, |_| false).await.map_err(|error| failed(&error))?;
     let protocol = by_alpn.unwrap_or_else(|| by_first_bytes(&stream));
-    Ok(Ready { stream, protocol, identity, accepted, group: Some(group) })
+    Ok(Ready { stream, protocol, identity, admission, group: Some(group) })
 }
 
 /// The client certificate of a resumed session, for which rustls does not call the verifier.

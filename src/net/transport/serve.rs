@@ -20,7 +20,9 @@ use tower::{Service, ServiceExt};
 use super::BoxError;
 use super::connection_memory::{Account, Memory, SLOW_READER};
 use super::error::BindError;
-use super::handshake::{Accepts, Protocol, Ready, Rejected, negotiate, silent, timed_out};
+use super::handshake::{
+    Accepts, Admission, Protocol, Ready, Rejected, negotiate, silent, timed_out,
+};
 use super::handshake_timer::HandshakeTimer;
 use super::http1::disconnect::DisconnectDetector;
 use super::http1::upgrade::{Takeover, Upgradable};
@@ -34,7 +36,7 @@ use super::socket::listener::Bound;
 use super::socket::stream::Stream;
 use super::tls::client_expiry::ExpiryGuard;
 use super::tls::credentials::Credentials;
-use super::tls::distrust::{Accepted, Distrust};
+use super::tls::distrust::Distrust;
 use etcd_base::tasks::{ClientTime, FairShare, Stage, Stop, Supervisor};
 use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
 
@@ -245,19 +247,26 @@ impl<S> Shared<S> {
         (OpenGuard(open), end)
     }
 
-    async fn distrusted(
-        &self,
-        accepted: Option<&(Accepted, Instant)>,
-        client: &Identity,
-    ) -> Distrust {
-        let Some((credentials, (accepted, begun))) =
-            self.accepts.credentials.as_ref().zip(accepted)
+    /// Waits until the client's admission ends, and reports that. Returns whether it was revoked.
+    async fn distrusted(&self, admission: Option<&Admission>, client: &Identity) -> bool {
+        let Some((credentials, admission)) = self.accepts.credentials.as_ref().zip(admission)
         else {
             return pending().await;
         };
+        let Admission::Certificates(accepted, begun) = admission else {
+            credentials.until_transition_closes().await;
+            let remote = &*client.remote;
+            tracing::info!(
+                "remote-addr" = remote,
+                "closed a connection: mutual TLS is now required"
+            );
+            return false;
+        };
         let _listed =
             client.certificate.as_ref().map(|info| credentials.enter(&client.remote, info));
-        credentials.until_distrusted(accepted, *begun).await
+        let distrust = credentials.until_distrusted(accepted, *begun).await;
+        self.report_distrust(&client.remote, &distrust);
+        distrust.is_revoked
     }
 
     fn report_distrust(&self, remote: &str, distrust: &Distrust) {
@@ -355,6 +364,12 @@ where
 {
     async fn serve_connection(&self, ready: Ready) {
         let _open = self.count(&ready);
+        let _old = match (&self.accepts.credentials, &ready.admission) {
+            (Some(credentials), Some(Admission::OldWay(way))) => {
+                Some(Box::new(credentials.old_clients().enter(ready.identity.address(), way)))
+            }
+            _ => None,
+        };
         let account = match self.serving.memory.open() {
             Ok(account) => account,
             Err(full) => return Closure::Memory.report(&full),
@@ -403,10 +418,9 @@ where
         let deadline = tokio::select! {
             biased;
             // Check revocation first: it may have happened while we waited for the preface.
-            distrust = self.distrusted(ready.accepted.as_ref(), &ready.identity) => {
-                self.report_distrust(remote, &distrust);
+            is_revoked = self.distrusted(ready.admission.as_ref(), &ready.identity) => {
                 // The client may have a renewed certificate, so it must see an error that it retries.
-                if !distrust.is_revoked {
+                if !is_revoked {
                     return Ok(());
                 }
                 connection.close_revoked();
@@ -445,10 +459,7 @@ where
         tokio::select! {
             biased;
             result = &mut upgradable => Ok(result?),
-            distrust = self.distrusted(ready.accepted.as_ref(), &ready.identity) => {
-                self.report_distrust(&ready.identity.remote, &distrust);
-                Ok(())
-            }
+            _ = self.distrusted(ready.admission.as_ref(), &ready.identity) => Ok(()),
             () = self.stop.stopped() => {
                 upgradable.connection.as_mut().graceful_shutdown();
                 within(limits.drain, upgradable).await

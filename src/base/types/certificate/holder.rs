@@ -48,6 +48,11 @@ pub fn holder_serial(ca: &str, holder: &str) -> Vec<u8> {
     hashed(2, &format!("{holder} {ca}"), 16)
 }
 
+/// The entry of a CRL that stands for a holder's ID, or for a fact whose name has a slash.
+pub fn named_entry(name: &str) -> Vec<u8> {
+    hashed(3, name, 16)
+}
+
 /// In place of a mark: the client certificates that the name with `mark` covers.
 pub fn clients_of(mark: &str) -> String {
     format!("client/{mark}")
@@ -125,7 +130,7 @@ impl CertificateInfo {
 
     /// The entry of a CRL that revokes all certificates with this one's [`Self::holder_id`].
     pub fn holder_entry(&self) -> Vec<u8> {
-        hashed(3, &self.holder_id(), 16)
+        named_entry(&self.holder_id())
     }
 
     /// Each scope of this certificate, with its number there.

@@ -14,6 +14,7 @@ use x509_parser::x509::X509Name;
 pub use self::holder::{
     ADMIN, ALL_MACHINES, GENERATION_DOMAIN, HOLDER_DOMAIN, ISSUER_NAME, ISSUER_USER,
     MACHINE_DOMAIN, Scope, clients_of, holder_serial, is_identity_entry, is_reserved, issuer_mark,
+    named_entry,
 };
 pub use self::inspect::{InvalidCertificate, member_mark, name_of};
 use super::clock::rfc3339;

@@ -18,6 +18,7 @@ use super::distrust::{Connected, ConnectedGuard};
 use super::file_expiry::Expiry;
 use super::key_exchange::ServerConfigs;
 use super::material::Material;
+use super::old_clients::OldClients;
 use super::shared_list;
 use crate::transport::error::TlsError;
 use crate::transport::events::CertificateEvent;
@@ -26,6 +27,7 @@ use etcd_base::files::Stamp;
 use etcd_base::types::certificate::{CertificateInfo, is_identity_entry};
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::tls_settings::{Tls, TlsLimits};
+use etcd_base::types::transition::Transition;
 
 /// The minimum time between checks of the TLS files: soon enough for any rotation, and a handshake
 /// storm causes no extra file system calls.
@@ -65,6 +67,7 @@ struct Inner {
     live: watch::Sender<Live>,
     state: Mutex<FileState>,
     connected: Connected,
+    old_clients: OldClients,
 }
 
 struct FileState {
@@ -118,8 +121,18 @@ impl Credentials {
         let state = Mutex::new(FileState { at, stamp, material, fault: None, unwritten });
         let live = watch::Sender::new(live);
         let connected = Connected::default();
-        let inner =
-            Inner { tls, limits, metrics, recheck, verifies_source, live, state, connected };
+        let old_clients = OldClients::default();
+        let inner = Inner {
+            tls,
+            limits,
+            metrics,
+            recheck,
+            verifies_source,
+            live,
+            state,
+            connected,
+            old_clients,
+        };
         Ok(Self { inner: Arc::new(inner) })
     }
 
@@ -136,7 +149,7 @@ impl Credentials {
     }
 
     /// The listener's own certificate.
-    pub(crate) fn certificate(&self) -> Option<CertificateInfo> {
+    pub fn certificate(&self) -> Option<CertificateInfo> {
         self.inner.state.lock().material.certificate().map(|(_, info)| info.clone())
     }
 
@@ -190,6 +203,29 @@ impl Credentials {
     /// The address and the certificate of each client that is connected.
     pub fn connected(&self) -> Vec<(Arc<str>, Arc<CertificateInfo>)> {
         self.inner.connected.all()
+    }
+
+    /// `None` unless the port was opened during a transition.
+    pub fn transition(&self) -> Option<Transition> {
+        let stage =
+            || Transition::of(&self.inner.live.borrow().revoked).unwrap_or(Transition::Open);
+        self.inner.tls.old.is_some().then(stage)
+    }
+
+    pub fn old_clients(&self) -> &OldClients {
+        &self.inner.old_clients
+    }
+
+    /// Whether requests learn of a certificate that the old CA has signed. On the client port its
+    /// common name would become a user, which it may not have been.
+    pub(crate) fn passes_on_old_certificates(&self) -> bool {
+        self.inner.tls.old.as_ref().is_some_and(|old| old.client_cert_auth)
+    }
+
+    pub(crate) async fn until_transition_closes(&self) {
+        let is_closed = |live: &Live| Transition::of(&live.revoked) == Some(Transition::Closed);
+        // `self` owns the sender, so the channel cannot close.
+        let _ = self.subscribe().wait_for(is_closed).await;
     }
 
     /// Accepts a DER CRL from another member if a trusted CA signed it and it is newer than the

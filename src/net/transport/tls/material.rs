@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::client::WantsClientCert;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, ServerSessionMemoryCache};
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
-use rustls::{ClientConfig, ConfigBuilder, ServerConfig, SupportedProtocolVersion, WantsVerifier};
+use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 use zeroize::Zeroize;
 
 use super::chain::{ChainVerifier, Normalized, Roots};
@@ -21,12 +21,14 @@ use super::key_exchange::ServerConfigs;
 use super::pem;
 use super::provider;
 use super::system_roots;
+use super::transition::{EitherClient, EitherServer, Presenter};
 use super::verify::{ClientVerifier, NoVerification, Rules, ServerVerifier};
 use crate::transport::error::TlsError;
 use etcd_base::files::loose_mode;
 use etcd_base::types::certificate::CertificateInfo;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::tls_settings::{Tls, TlsLimits};
+use etcd_base::types::transition::Transition;
 
 /// The size of the session resumption cache, which is used only without client certificates.
 const RESUMABLE_SESSIONS: usize = 4096;
@@ -47,6 +49,15 @@ pub struct Material {
     /// The private key files, each with its mode if that gives access to all users.
     keys: Vec<(PathBuf, Option<u32>)>,
     warnings: Vec<String>,
+    old: Option<Arc<Old>>,
+}
+
+/// What a port used before a transition.
+#[derive(Debug)]
+struct Old {
+    material: Material,
+    /// Whether it had a self-signed certificate, and verified no server.
+    is_auto: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -75,6 +86,12 @@ impl Material {
             None => None,
         };
         let Revocations { serials, next_update, signed, warnings } = crl::load(tls)?;
+        // The old files are deleted when the transition has ended.
+        let old = tls.old.as_ref().filter(|_| Transition::of(&serials) != Some(Transition::Closed));
+        let old = old.map(|old| {
+            let is_auto = old.auto && old.trusted_ca_file.is_none();
+            Self::load(old, limits).map(|material| Arc::new(Old { material, is_auto }))
+        });
         let rules = load_rules(tls, serials)?;
         let provider = provider::choose(limits);
         let leaves = [&pair, &dialling_pair].into_iter().flatten();
@@ -97,6 +114,7 @@ impl Material {
             expiries,
             keys,
             warnings,
+            old: old.transpose()?,
         };
         material.collect_warnings();
         Ok(material)
@@ -173,11 +191,17 @@ impl Material {
         let builder = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(versions)
             .map_err(|error| TlsError::Setup(error.to_string()))?;
-        let builder = match &self.trusted {
-            Some(trusted) => builder.with_client_cert_verifier(self.client_verifier(trusted)),
-            None => builder.with_no_client_auth(),
+        let builder = match (self.client_verifier(), self.old_until(Transition::Closed)) {
+            (Some(own), Some(old)) => {
+                let either = EitherClient::new(own, old.material.client_verifier());
+                builder.with_client_cert_verifier(Arc::new(either))
+            }
+            (Some(own), None) => {
+                builder.with_client_cert_verifier(own as Arc<dyn ClientCertVerifier>)
+            }
+            (None, _) => builder.with_no_client_auth(),
         };
-        let resolver = SingleCertAndKey::from(CertifiedKey::clone(&pair.key));
+        let resolver = self.presenter(pair, |old| old.pair.as_ref());
         let mut config = builder.with_cert_resolver(Arc::new(resolver));
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         if self.trusted.is_some() {
@@ -191,11 +215,30 @@ impl Material {
         provider::require_fips(config, ServerConfig::fips)
     }
 
-    fn client_verifier(&self, trusted: &Arc<Roots>) -> Arc<ClientVerifier> {
-        let chain = Arc::new(self.trusting(Arc::clone(trusted)));
+    fn client_verifier(&self) -> Option<Arc<ClientVerifier>> {
+        let chain = self.verifier()?;
         let rules = self.rules.clone();
         let trusted = self.trusted_names.clone();
-        Arc::new(ClientVerifier { chain, rules, trusted })
+        Some(Arc::new(ClientVerifier { chain, rules, trusted }))
+    }
+
+    /// What the port used before a transition, unless that has reached `end`.
+    fn old_until(&self, end: Transition) -> Option<&Old> {
+        self.old.as_deref().filter(|_| Transition::of(&self.rules.revoked) < Some(end))
+    }
+
+    fn presenter(&self, own: &Pair, of_old: fn(&Self) -> Option<&Pair>) -> Presenter {
+        let old = self.old_until(Transition::Closing).and_then(|Old { material, .. }| {
+            let pair = of_old(material)?;
+            let cas = material.expiries.iter().filter(|expiry| expiry.kind == "authority");
+            let last_ca = cas.map(|expiry| expiry.not_after).max().unwrap_or(i64::MAX);
+            Some((Arc::clone(&pair.key), pair.info.not_after.min(last_ca)))
+        });
+        Presenter { old, own: Arc::clone(&own.key) }
+    }
+
+    fn pair_for_dialling(&self) -> Option<&Pair> {
+        self.dialling_pair.as_ref().or(self.pair.as_ref())
     }
 
     fn trusting(&self, trusted: Arc<Roots>) -> ChainVerifier {
@@ -208,21 +251,19 @@ impl Material {
         let builder = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_protocol_versions(&self.versions)
             .map_err(|error| TlsError::Setup(error.to_string()))?;
-        let builder = if skip_verify {
-            let verifier = NoVerification(Arc::clone(&self.provider));
-            let verifier: Arc<dyn ServerCertVerifier> = Arc::new(verifier);
-            builder.dangerous().with_custom_certificate_verifier(verifier)
-        } else {
-            let trusted =
-                self.trusted.as_ref().map_or_else(system_roots::system, |own| Ok(own.clone()))?;
-            self.trusting_servers(builder, trusted)
-        };
-        let pair = self.dialling_pair.as_ref().or(self.pair.as_ref());
+        let mut verifier = self.server_verifier(skip_verify)?;
+        // A port without TLS has trusted nobody, not the system's CAs.
+        if let Some(Old { material, is_auto }) = self.old_until(Transition::Closed)
+            && (*is_auto || material.pair.is_some() || material.trusted.is_some())
+        {
+            let old = material.server_verifier(*is_auto)?;
+            verifier = Arc::new(EitherServer { own: verifier, old, rules: self.rules.clone() });
+        }
+        let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
+        let pair = self.pair_for_dialling();
         let mut config = match pair {
-            Some(pair) => {
-                let resolver = SingleCertAndKey::from(CertifiedKey::clone(&pair.key));
-                builder.with_client_cert_resolver(Arc::new(resolver))
-            }
+            Some(pair) => builder
+                .with_client_cert_resolver(Arc::new(self.presenter(pair, Self::pair_for_dialling))),
             None => builder.with_no_client_auth(),
         };
         if pair.is_some() {
@@ -234,15 +275,14 @@ impl Material {
         provider::require_fips(config, ClientConfig::fips)
     }
 
-    /// Installs a verifier that checks the server's chain against `trusted`, then our [`Rules`].
-    fn trusting_servers(
-        &self,
-        builder: ConfigBuilder<ClientConfig, WantsVerifier>,
-        trusted: Arc<Roots>,
-    ) -> ConfigBuilder<ClientConfig, WantsClientCert> {
+    /// Checks the server's chain against the trusted CAs, then our [`Rules`].
+    fn server_verifier(&self, skip_verify: bool) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
+        if skip_verify {
+            return Ok(Arc::new(NoVerification(Arc::clone(&self.provider))));
+        }
+        let trusted = self.trusted.clone().map_or_else(system_roots::system, Ok)?;
         let chain = Arc::new(self.trusting(trusted));
-        let verifier = Arc::new(ServerVerifier { chain, rules: self.rules.clone() });
-        builder.dangerous().with_custom_certificate_verifier(verifier)
+        Ok(Arc::new(ServerVerifier { chain, rules: self.rules.clone() }))
     }
 
     pub(super) fn verifier(&self) -> Option<Arc<ChainVerifier>> {
@@ -260,8 +300,7 @@ impl Material {
 
     /// The certificate and key presented on outgoing connections.
     pub(crate) fn client_key(&self) -> Option<Arc<CertifiedKey>> {
-        let pair = self.dialling_pair.as_ref().or(self.pair.as_ref());
-        pair.map(|pair| Arc::clone(&pair.key))
+        Some(self.presenter(self.pair_for_dialling()?, Self::pair_for_dialling).current())
     }
 
     fn collect_warnings(&mut self) {

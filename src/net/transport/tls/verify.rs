@@ -30,6 +30,16 @@ pub(crate) struct Presented {
     pub(crate) certificate: Option<Arc<CertificateInfo>>,
     /// Why we refused the client certificate; `None` if the rustls error says it all.
     pub(crate) refusal: Option<String>,
+    pub(crate) voucher: Voucher,
+}
+
+/// Who vouches for a certificate that was accepted. Only a transition has others than the trusted CAs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Voucher {
+    #[default]
+    TrustedCa,
+    OldCa,
+    Nobody,
 }
 
 /// Runs a handshake and also returns what the verifier recorded about the client.
@@ -42,7 +52,7 @@ pub(crate) async fn record_presented<F: Future>(handshake: F) -> (F::Output, Pre
         .await
 }
 
-fn note(change: impl FnOnce(&mut Presented)) {
+pub(super) fn note(change: impl FnOnce(&mut Presented)) {
     // Outside `record_presented`, as when dialling, the peer's certificate is not recorded.
     let _ = PRESENTED.try_with(|peer| change(&mut peer.borrow_mut()));
 }
@@ -85,7 +95,7 @@ impl Rules {
         Ok(())
     }
 
-    fn check_all_revoked(&self, presented: &[&CertificateDer<'_>]) -> Result<(), Error> {
+    pub(super) fn check_all_revoked(&self, presented: &[&CertificateDer<'_>]) -> Result<(), Error> {
         let mut certificates = presented.iter().filter(|_| !self.revoked.is_empty());
         certificates.try_for_each(|certificate| self.check_revoked(certificate))
     }

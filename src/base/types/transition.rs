@@ -1,0 +1,99 @@
+//! The transition of a running cluster to the built-in CAs, during which its members also accept what
+//! they accepted before.
+//!
+//! The CRLs say how far it has come. They are signed, never lose an entry, and reach every member
+//! without a quorum, so the transition ends everywhere and for good, as a revocation does.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use super::certificate::named_entry;
+
+/// `GET` on the peer port yields the [`Progress`] of a member that has started in a transition.
+pub const PROGRESS_PATH: &str = "/members/transition";
+/// 1 while a member accepts what it accepted before the transition.
+pub const OPEN_METRIC: &str = "etcd_rs_tls_transition_open";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Transition {
+    /// Members may present their old certificates, since others may know no better.
+    Open,
+    /// Members present only their new certificates, and still accept the old ways.
+    Closing,
+    Closed,
+}
+
+impl Transition {
+    /// The entry of a CRL that says that this stage has been reached.
+    pub fn entry(self) -> Vec<u8> {
+        named_entry(match self {
+            Self::Open => "transition/open",
+            Self::Closing => "transition/closing",
+            Self::Closed => "transition/closed",
+        })
+    }
+
+    /// The entry of a CRL that says for which cluster the CAs were created.
+    pub fn entry_of_cluster(id: u64) -> Vec<u8> {
+        named_entry(&format!("transition/cluster/{id:x}"))
+    }
+
+    /// The last stage among the entries of CRLs; `None` for CAs that have taken over no cluster.
+    pub fn of(entries: &BTreeSet<Vec<u8>>) -> Option<Self> {
+        [Self::Closed, Self::Closing, Self::Open]
+            .into_iter()
+            .find(|it| entries.contains(&it.entry()))
+    }
+}
+
+/// Where a member keeps what it needs only during the transition.
+pub fn directory(pki_dir: &Path) -> PathBuf {
+    pki_dir.join("transition")
+}
+
+/// A client that the end of the transition would lock out.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OldClient {
+    pub address: String,
+    /// How it has connected, as words that follow the address.
+    pub way: String,
+    /// The Unix time at which it was last connected.
+    pub last_seen: u64,
+    pub is_connected: bool,
+}
+
+/// How far one member has come.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    pub member: u64,
+    pub stage: Transition,
+    /// The subject of the CA that has signed its new peer certificate.
+    pub peer_ca: String,
+    /// The names in that certificate.
+    pub peer_hosts: Vec<String>,
+    /// The Unix time at which it was taken over.
+    pub since: u64,
+    pub old_clients: Vec<OldClient>,
+    /// The applications that are connected with new certificates.
+    pub new_clients: Vec<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::certificate::is_identity_entry;
+
+    #[test]
+    fn the_last_stage_counts_and_no_entry_passes_for_a_serial_number() {
+        let mut entries = BTreeSet::from([Transition::entry_of_cluster(7)]);
+        assert_eq!(Transition::of(&entries), None);
+        for stage in [Transition::Open, Transition::Closing, Transition::Closed] {
+            entries.insert(stage.entry());
+            assert_eq!(Transition::of(&entries), Some(stage));
+        }
+        assert!(entries.iter().all(|entry| is_identity_entry(entry)));
+    }
+}
