@@ -71,6 +71,20 @@ impl Ca {
         Self::make(name, validity.within(self.until), key, Some(&self.issuer), constraints)
     }
 
+    /// Like [`Self::successor`], below a foreign CA. Whoever trusts that CA for clients, such as an old
+    /// peer port or Kubernetes, must not come to trust the successor's clients.
+    pub(super) fn successor_for_servers(
+        &self,
+        name: &str,
+        validity: Validity,
+        key: Key,
+    ) -> Result<Self, CertError> {
+        let validity = validity.within(self.until);
+        let mut params = ca_params(name, validity, &key, BasicConstraints::Unconstrained)?;
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        Self::from_params(name, validity, key, Some(&self.issuer), params)
+    }
+
     /// Cross-signs an issuing CA of another root whose key is lost, and returns that in PEM.
     pub(super) fn adopt(&self, ca: &CertificateInfo) -> Result<String, CertError> {
         let to_error = |source| CertError::Generate { subject: ca.common_name.clone(), source };
@@ -93,8 +107,18 @@ impl Ca {
         signer: Option<&Issuer<'static, Key>>,
         constraints: BasicConstraints,
     ) -> Result<Self, CertError> {
+        let params = ca_params(name, validity, &key, constraints)?;
+        Self::from_params(name, validity, key, signer, params)
+    }
+
+    fn from_params(
+        name: &str,
+        validity: Validity,
+        key: Key,
+        signer: Option<&Issuer<'static, Key>>,
+        mut params: CertificateParams,
+    ) -> Result<Self, CertError> {
         let to_error = |source| CertError::Generate { subject: name.to_owned(), source };
-        let mut params = ca_params(name, validity, &key, constraints)?;
         params.use_authority_key_identifier_extension = signer.is_some();
         let certificate = match signer {
             None => params.self_signed(&key),

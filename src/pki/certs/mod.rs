@@ -26,7 +26,7 @@ pub use pki::{
     RevokedName, ServerNames, Side, Step, Trusted, check_name, make_dir, no_ca, separate_cas,
     set_cas_aside, sibling,
 };
-pub use pki::{PublicTrust, RootFit, RootKey, SavedTrust, Vouched};
+pub use pki::{OldCa, PublicTrust, RootFit, RootKey, SavedTrust, Vouched};
 pub use request::Request;
 pub use store::{
     New, Owner, certificates_in, lock_dir, read, read_json, remove_file, remove_tree, rename,

@@ -59,7 +59,7 @@ impl Addresses {
         Self {
             listen: listen.collect(),
             advertise: Vec::from_iter(named.map(|url| Url::https(url.host(), PORT).to_string())),
-            endpoints: texts(&member.advertise_client_urls),
+            endpoints: texts(&config.as_configured().member.advertise_client_urls),
         }
     }
 

@@ -104,10 +104,6 @@ impl Cluster {
         Self { endpoints, ..self.clone() }
     }
 
-    pub(super) async fn client_urls(&self) -> Vec<String> {
-        self.listed().await.into_iter().flat_map(|member| member.client_ur_ls).collect()
-    }
-
     /// Whether a member responds to clients within the timeout; it may just be starting.
     async fn responds(&self, member: &Member) -> bool {
         let one = self.at(member.client_ur_ls.clone());

@@ -24,6 +24,7 @@ mod rotation;
 mod server_names;
 mod shared_list;
 mod transfer;
+mod transition;
 mod vouched;
 
 pub use cas::Lifetimes;
@@ -37,6 +38,7 @@ pub use revoked_names::RevokedName;
 pub use rotation::{Phase, Trusted};
 pub use server_names::ServerNames;
 pub use transfer::{CaFile, separate_cas, set_cas_aside};
+pub use transition::OldCa;
 pub use vouched::{RootFit, SavedTrust, Vouched};
 
 use std::fs::{self, DirBuilder, File, Permissions};

@@ -41,7 +41,20 @@ impl RootKey {
             }
         };
         let certificate = CertificateInfo::from_pem(what, ca.certificate())?.remove(0);
-        Ok(Self { ca, certificate })
+        let trial =
+            ca.subordinate("trial CA", Validity::starting(now, Duration::ZERO), Key::generate()?)?;
+        let why = match certificate.path_length {
+            Some(0) => "it has pathlen:0, so it may sign no CA",
+            _ if parse(trial.certificate()).iter().any(|it| it.issuer != certificate.subject) => {
+                "its name cannot be reproduced, as with two DC= parts"
+            }
+            _ => return Ok(Self { ca, certificate }),
+        };
+        let detail = format!(
+            "this CA cannot be the root of the built-in CAs, because {why}. To move a running cluster \
+             to new CAs, run `etcd init` on one of its members"
+        );
+        Err(CertError::Content { what: certificate.subject, detail })
     }
 }
 

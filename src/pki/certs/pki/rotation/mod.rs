@@ -184,6 +184,14 @@ impl Pki {
         if trusted.phase != Phase::Settled {
             return Ok(trusted);
         }
+        if self.is_in_transition()? {
+            let detail = "the cluster's transition to these CAs is unfinished; run `etcd cert transition \
+                          finish` first";
+            return Err(CertError::Content {
+                what: self.cas.root().display().to_string(),
+                detail: detail.to_owned(),
+            });
+        }
         // Files left by a rotation that was interrupted at its very end would be mistaken for the
         // new CAs.
         self.clear_rotation()?;
@@ -253,7 +261,7 @@ impl Pki {
         Err(CertError::ShutOut { names: names.join(", ") })
     }
 
-    fn load(&self, certificate: &Path, key: &Path) -> Result<Ca, CertError> {
+    pub(super) fn load(&self, certificate: &Path, key: &Path) -> Result<Ca, CertError> {
         let text = read(certificate)?.unwrap_or_default();
         let what = format!("{} with the key {}", certificate.display(), key.display());
         Ca::load(&what, &text, key_in(key)?)
@@ -268,7 +276,7 @@ impl Pki {
         Ok(crossed.certificate().to_owned())
     }
 
-    fn until(&self, end: Duration) -> Validity {
+    pub(super) fn until(&self, end: Duration) -> Validity {
         let left = end.saturating_sub(self.now).max(Duration::from_secs(1));
         Validity::starting(self.now, left)
     }
@@ -357,7 +365,7 @@ impl Pki {
 
 /// Reads a CA key, with a hint if it is missing: operators are advised to keep the root key
 /// offline.
-fn key_in(path: &Path) -> Result<Key, CertError> {
+pub(super) fn key_in(path: &Path) -> Result<Key, CertError> {
     Key::read(path)?.ok_or_else(|| CertError::NoCa {
         path: path.to_owned(),
         detail:
