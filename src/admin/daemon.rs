@@ -55,6 +55,7 @@ static COMMANDS: &[&Command] = &[
     &cert::renew::COMMAND,
     &cert::names::COMMAND,
     &cert::rotate_ca::COMMAND,
+    &cert::transition::COMMAND,
     &cert::revoke::COMMAND,
     &cert::export_trust::COMMAND,
     &cert::recover::COMMAND,

@@ -69,6 +69,10 @@ pub enum Advice {
     RotateCas {
         step: RotationStep,
     },
+    /// Move a running cluster to the built-in CAs.
+    TakeOver,
+    ShowTransition,
+    FinishTransition,
     MakeBackup,
     /// Make a backup now, and every day.
     EnableBackups,
@@ -118,6 +122,9 @@ impl Advice {
             Self::ScheduleRenewal => "schedule-renewal",
             Self::RenewApplications => "renew-applications",
             Self::RotateCas { .. } => "rotate-cas",
+            Self::TakeOver => "take-over",
+            Self::ShowTransition => "show-transition",
+            Self::FinishTransition => "finish-transition",
             Self::MakeBackup => "make-backup",
             Self::EnableBackups => "enable-backups",
             Self::EncryptBackups => "encrypt-backups",
@@ -191,6 +198,10 @@ impl Advice {
             Self::RotateCas { step } => {
                 Some(cert(CertTask::RotateCas(*step))? + &endpoints_flag(on))
             }
+            Self::TakeOver => (on.has_unit("etcd-pki.service") && on.has_known_settings())
+                .then(|| CertTask::Init.without_dir()),
+            Self::ShowTransition => Some("etcd cert transition status".to_owned()),
+            Self::FinishTransition => Some("etcd cert transition finish".to_owned()),
             Self::MakeBackup => backup("systemctl start etcd-backup"),
             Self::EnableBackups => {
                 backup("systemctl enable --now etcd-backup.timer && systemctl start etcd-backup")
@@ -267,6 +278,8 @@ impl Advice {
                 format!("run `{}` with its --pki-dir", CertTask::RotateCas(*step).without_dir())
             }
             Self::ScheduleRenewal => "run `etcd cert renew` every day".to_owned(),
+            Self::TakeOver => "install the rpm or the deb, and run `etcd init` as root".to_owned(),
+            Self::ShowTransition | Self::FinishTransition => self.instruction(on),
             Self::MakeBackup => "save a snapshot with etcdctl".to_owned(),
             Self::EnableBackups => "run `etcdctl snapshot backup` every day".to_owned(),
             Self::EncryptBackups => "encrypt the backups with --encrypt-to".to_owned(),

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::process::starts_server;
-use etcd_base::types::pki_files::{CLIENT_PORT, PEER_PORT};
+use etcd_base::types::pki_files::{CLIENT_PORT, DEFAULT_DIR, PEER_PORT};
 use etcd_config::{Config, Exit, Launch, Loaded, Service, UnitSettings};
 use etcd_storage::datadir;
 
@@ -154,6 +154,12 @@ impl Installation {
     pub fn absolute(&self, path: &Path) -> PathBuf {
         let path = self.launch.directory.join(path);
         std::path::absolute(&path).unwrap_or(path)
+    }
+
+    /// Whether the member has certificates of the built-in CAs where those get renewed.
+    pub fn has_issuer(&self) -> bool {
+        let Certificates::Ours(dir) = self.certificates() else { return false };
+        dir == Path::new(DEFAULT_DIR) || dir.join("issuer.json").exists()
     }
 
     pub fn certificates(&self) -> Certificates {

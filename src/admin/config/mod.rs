@@ -2,7 +2,7 @@
 //! Neither starts a server or writes anything.
 
 pub(crate) mod change;
-mod problems;
+pub(crate) mod problems;
 pub(crate) mod setup;
 
 use std::ffi::{OsStr, OsString};

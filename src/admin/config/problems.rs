@@ -10,13 +10,13 @@ use etcd_pki::certs::Layout;
 use etcd_storage::datadir::may_hold_data;
 
 #[derive(Default)]
-pub(super) struct Problems {
-    pub(super) errors: Vec<String>,
+pub(crate) struct Problems {
+    pub(crate) errors: Vec<String>,
     pub(super) warnings: Vec<String>,
 }
 
 impl Problems {
-    pub(super) fn of(service: &Installation) -> Self {
+    pub(crate) fn of(service: &Installation) -> Self {
         advise_for(service);
         let mut found = Self { errors: denials(service), ..Self::default() };
         let is_denied = !found.errors.is_empty();

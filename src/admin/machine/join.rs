@@ -15,6 +15,7 @@ use crate::machine::joined::{Joined, certificate_problem, kept};
 use crate::machine::local_member::CONFIG_FILE;
 use crate::machine::member::Member;
 use crate::machine::other_member::Setup;
+use crate::machine::takeover;
 use crate::report::Report;
 use crate::user_certificate::Login;
 use etcd_base::args::{Flag, Spec, flags};
@@ -75,6 +76,9 @@ waits for an issuer that is down.
 With the tokens from `etcd prepare`, all machines run the command together. The first machine
 bootstraps the cluster once all other machines are waiting and have no data.
 
+A member that runs with plaintext or with certificates from another CA is taken over and restarted,
+after `etcd init` has done that on the first member; see `etcd cert transition --help`.
+
 With a new token, an existing member keeps its data, and gets new certificates or the CA keys. No
 member can join while another is down; `etcd rejoin TOKEN` replaces a dead member. A voter of
 another cluster must first leave that cluster. A machine that has run as a single-member cluster
@@ -108,6 +112,9 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
             ))
         }
         Role::Member => {
+            if let Some(report) = takeover::run(Some(&token), args, context)? {
+                return Ok(report);
+            }
             refuse_other_member(Some(&token), args, context)?;
             Member::plan(Some(token), args, context)?.join(args.on(&IF_NEEDED))
         }

@@ -10,11 +10,12 @@ use crate::args::Args;
 use crate::cert::context::{self, Context};
 use crate::error::CommandError;
 use crate::report::Report;
+use etcd_base::types::transition;
 use etcd_base::types::url::Url;
 use etcd_installation::CertTask;
 use etcd_pki::certs::{
     Action, Cas, CertError, Files, Layout, Owner, Present, Reason, RevocationList, Step,
-    TrustState, Verdict, Wanted, read_json, remove_file, verdict, write_json,
+    TrustState, Verdict, Wanted, read_json, remove_file, remove_tree, verdict, write_json,
 };
 use etcd_pki::issuer::{IssuerAddress, Role, Token, follow};
 use etcd_proto::enrol::{FollowAnswer, FollowRequest};
@@ -51,6 +52,7 @@ impl Joined {
 
     /// For a directory that gets another CA.
     pub(crate) fn forget(layout: &Layout) -> Result<(), CertError> {
+        remove_tree(&transition::directory(layout.dir()))?;
         remove_file(&Self::path(layout)).map(drop)
     }
 }

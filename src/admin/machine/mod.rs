@@ -20,6 +20,7 @@ pub(crate) mod recovery;
 pub(crate) mod rejoin;
 pub(crate) mod settings;
 pub(crate) mod systemctl;
+pub(crate) mod takeover;
 pub(crate) mod voters;
 mod waiting;
 

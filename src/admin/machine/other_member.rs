@@ -126,8 +126,9 @@ impl Setup<'_> {
         let flag = unused.find(|dir| !dir.exists()).filter(|_| !is_settled);
         let flag = flag.map(|dir| format!(" with `--data-dir {}`", shell_path(&dir)));
         format!(
-            "{found}. This command cannot take that member over, so nothing was changed. To keep \
-             the data, {keep}. {}To set up a separate member without that data, {stop}repeat the \
+            "{found}. This command cannot take that member over, so nothing was changed: it takes \
+             over only a member of etcd in Rust that systemd or a shell starts directly, and that has no \
+             certificate issuer yet. To keep the data, {keep}. {}To set up a separate member without that data, {stop}repeat the \
              command{}",
             self.alternative,
             flag.unwrap_or_default()

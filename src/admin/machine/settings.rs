@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::cert::context;
 use crate::error::CommandError;
-use etcd_base::types::url::{Scheme, Url};
+use etcd_base::types::url::Url;
 use etcd_config::policy::Item;
 use etcd_config::yaml::{self, Content, YamlError};
 use etcd_config::{ClusterState, Config};
@@ -43,11 +43,6 @@ fn urls_of(config: &Config, side: Side) -> [(&'static str, &[Url]); 2] {
     }
 }
 
-pub(crate) fn secure(url: &Url) -> Url {
-    let scheme = if url.scheme.is_unix() { Scheme::Unixs } else { Scheme::Https };
-    Url { scheme, authority: url.authority.clone() }
-}
-
 fn join(urls: &[Url]) -> String {
     urls.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
@@ -68,13 +63,14 @@ pub(crate) fn initial_cluster(config: &Config) -> String {
     }
     let members = config.cluster.initial_members.iter();
     let members = members
-        .flat_map(|(name, urls)| urls.iter().map(move |url| format!("{name}={}", secure(url))));
+        .flat_map(|(name, urls)| urls.iter().map(move |url| format!("{name}={}", url.with_tls())));
     members.collect::<Vec<_>>().join(",")
 }
 
 impl Settings {
-    /// The values in `config`.
+    /// The values in the files of `config`.
     pub(crate) fn of(config: &Config) -> Self {
+        let config = &config.as_configured();
         let member = &config.member;
         let mut values =
             vec![(NAME, member.name.clone()), (DATA_DIR, member.data_dir.display().to_string())];
@@ -90,7 +86,9 @@ impl Settings {
     /// The same values with TLS in every URL.
     pub(crate) fn secured(mut self) -> Self {
         for (_, value) in self.0.iter_mut().filter(|(key, _)| ![NAME, DATA_DIR].contains(key)) {
-            *value = value.replace("http://", "https://").replace("unix://", "unixs://");
+            let secured = value.replace("http://", "https://").replace("unix://", "unixs://");
+            let mut seen = std::collections::HashSet::new();
+            *value = Vec::from_iter(secured.split(',').filter(|url| seen.insert(*url))).join(",");
         }
         self
     }
@@ -155,7 +153,7 @@ impl Settings {
         for side in Side::ALL {
             let [_, (_, advertised)] = urls_of(config, side);
             let urls: Vec<Url> =
-                moved(advertised, &[old, "localhost"]).iter().map(secure).collect();
+                moved(advertised, &[old, "localhost"]).iter().map(Url::with_tls).collect();
             self.advertise(config, side, &urls);
         }
         for (key, urls) in [

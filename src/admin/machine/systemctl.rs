@@ -20,12 +20,18 @@ pub(crate) fn is_booted() -> bool {
     Path::new("/run/systemd/system").is_dir()
 }
 
+/// Whether the package's `etcd.service` is installed, and nobody has written another unit over it.
+pub(crate) fn has_packaged_unit() -> bool {
+    let text = std::fs::read_to_string("/usr/lib/systemd/system/etcd.service");
+    text.is_ok_and(|text| text.contains("etcd-setup@"))
+}
+
 /// The command that stops a unit of any name, and keeps it from starting at boot.
 pub(crate) fn disable_command(unit: &str) -> String {
     format!("systemctl disable --now {}", shell_word(unit))
 }
 
-fn run(program: &str, words: &[&str]) -> Result<String, CommandError> {
+pub(crate) fn run(program: &str, words: &[&str]) -> Result<String, CommandError> {
     let failed = |why: String| {
         CommandError::Failed(format!("`{program} {}` failed: {}", words.join(" "), why.trim()))
     };
@@ -124,6 +130,41 @@ pub(crate) fn start_backup() {
     if run("systemctl", &["is-active", "etcd-backup.timer"]).is_ok() {
         // Doctor reports a backup that is missing or has failed.
         let _ = run("systemctl", &["start", "--no-block", "etcd-backup.service"]);
+    }
+}
+
+/// Repeats a backup that has failed because the member had no quorum yet, or its user was missing.
+pub(crate) fn retry_first_backup() {
+    if run("systemctl", &["is-failed", "etcd-backup.service"]).is_ok() {
+        start_backup();
+    }
+}
+
+/// Stops the member, its issuer and the timers that the package's unit has started.
+pub(crate) fn stop_with_helpers() -> Result<(), CommandError> {
+    run("systemctl", &["stop", "etcd-backup.service"])?;
+    run("systemctl", &["stop", "etcd.service", "etcd-issuer.service", "etcd-renew.timer"])?;
+    // This fails for a unit that is not loaded, which then has no failure to forget.
+    let _ = run("systemctl", &["reset-failed", "etcd-backup.service"]);
+    Ok(())
+}
+
+/// Waits until a unit of any name is active. Fails if it exits.
+pub(crate) fn await_active(unit: &str, timeout: Duration) -> Result<(), CommandError> {
+    let deadline = Instant::now() + timeout;
+    loop {
+        let [state, detail] =
+            properties(unit, ["ActiveState", "SubState"])?.map(Option::unwrap_or_default);
+        if state == "active" {
+            return Ok(());
+        }
+        if state == "failed" || detail == "auto-restart" || Instant::now() >= deadline {
+            return Err(CommandError::Failed(format!(
+                "{unit} has not started; see `journalctl -u {}`",
+                shell_word(unit)
+            )));
+        }
+        block_on(async { tokio::time::sleep(POLL_INTERVAL).await })?;
     }
 }
 

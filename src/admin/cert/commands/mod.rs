@@ -14,6 +14,7 @@ pub(crate) mod serve;
 pub(crate) mod setup;
 pub(crate) mod status;
 pub(crate) mod token;
+pub(crate) mod transition;
 pub(crate) mod verify;
 
 use crate::daemon::ETCD;

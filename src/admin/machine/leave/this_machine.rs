@@ -11,6 +11,7 @@ use crate::machine::systemctl;
 use crate::report::Report;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::hex::hex;
+use etcd_base::types::transition;
 use etcd_cluster::renewal::TrustUpdater;
 use etcd_config::Config;
 use etcd_installation::{CertTask, RotationStep};
@@ -83,7 +84,10 @@ impl Departure<'_> {
             );
         }
         let keys = own.iter().flat_map(|files| [files.key.clone(), files.bundle()]);
-        delete(std::iter::once(layout.ca_dir()).chain(keys), &mut report)?;
+        delete(
+            [layout.ca_dir(), transition::directory(layout.dir())].into_iter().chain(keys),
+            &mut report,
+        )?;
         report.set("replace_cas", false.into());
         report.say(format!(
             "\nThe data stays in {}. Replace the CAs only if this machine had the CA keys and \

@@ -7,16 +7,15 @@ use crate::cert::context::{self, Context};
 use crate::error::CommandError;
 use crate::flags::SAN;
 use crate::machine::Machine;
-use crate::machine::settings::NAME;
 use crate::report::Report;
 use etcd_base::types::url::Url;
-use etcd_cluster::renewal::request_admin;
+use etcd_cluster::renewal;
 use etcd_command::guard::DRY_RUN;
 use etcd_config::Config;
 use etcd_installation::{CertTask, Certificates};
 use etcd_pki::certs::{
-    Action, Cas, CertError, MachineId, Pki, Present, Purpose, Reason, Side, Step, TrustState,
-    Verdict, Wanted, certificates_in, member_mark, own_names, verdict,
+    Action, Cas, CertError, Layout, MachineId, Pki, Present, Purpose, Reason, Side, Step,
+    TrustState, Verdict, Wanted, certificates_in, member_mark, own_names, verdict,
 };
 use etcd_pki::issuer::{IssuerAddress, Token};
 
@@ -49,36 +48,6 @@ impl Member<'_> {
         }))
     }
 
-    /// Gets an administrator's certificate, unless a good one is here. A failure is a warning, since
-    /// the member keeps asking for one.
-    pub(super) fn request_admin(&mut self, issuers: &IssuerAddress) -> Result<(), CommandError> {
-        let layout = &self.machine.layout;
-        let path = self.machine.layout.admin().certificate;
-        let signing = certificates_in(&layout.ca(Side::Client)).into_iter().take(1).collect();
-        let trust = TrustState { cas: Cas::Only(signing), ..layout.trust_state() };
-        let peer = certificates_in(&layout.pair(Purpose::Peer, "").certificate);
-        let wanted = Wanted {
-            member_mark: self.settings.get(NAME).map(member_mark),
-            hosts: Vec::from_iter(peer.first().and_then(MachineId::of).map(MachineId::mark)),
-            ..Wanted::default()
-        };
-        if verdict(&Present::read(&layout.admin()), &wanted, &trust, self.context.seconds())
-            .is_keep()
-        {
-            return Ok(());
-        }
-        let action = if path.exists() { Action::Replaced } else { Action::Made };
-        match context::block_on(request_admin(issuers, layout))? {
-            Ok(()) => self.steps.push(Step {
-                path,
-                action,
-                what: "client certificate for backups, and for etcdctl run as root".to_owned(),
-            }),
-            Err(error) => self.report.warn(format!("{} was not issued: {error}", path.display())),
-        }
-        Ok(())
-    }
-
     /// Returns the changes, which a dry run does not make.
     pub(super) fn renew_locally(&mut self) -> Result<Vec<String>, CommandError> {
         let renewal = LocalRenewal {
@@ -92,6 +61,36 @@ impl Member<'_> {
         self.steps.extend(renewed.steps);
         Ok(renewed.changes)
     }
+}
+
+/// Gets the member `name` an administrator's certificate, unless a good one is here. A failure is a
+/// warning, since the member keeps asking for one.
+pub(crate) fn request_admin(
+    layout: &Layout,
+    name: &str,
+    issuers: &IssuerAddress,
+    context: &Context,
+    report: &mut Report,
+) -> Result<Option<Step>, CommandError> {
+    let path = layout.admin().certificate;
+    let signing = certificates_in(&layout.ca(Side::Client)).into_iter().take(1).collect();
+    let trust = TrustState { cas: Cas::Only(signing), ..layout.trust_state() };
+    let peer = certificates_in(&layout.pair(Purpose::Peer, "").certificate);
+    let wanted = Wanted {
+        member_mark: Some(member_mark(name)),
+        hosts: Vec::from_iter(peer.first().and_then(MachineId::of).map(MachineId::mark)),
+        ..Wanted::default()
+    };
+    if verdict(&Present::read(&layout.admin()), &wanted, &trust, context.seconds()).is_keep() {
+        return Ok(None);
+    }
+    let action = if path.exists() { Action::Replaced } else { Action::Made };
+    if let Err(error) = context::block_on(renewal::request_admin(issuers, layout))? {
+        report.warn(format!("{} was not issued: {error}", path.display()));
+        return Ok(None);
+    }
+    let what = "client certificate for backups, and for etcdctl run as root".to_owned();
+    Ok(Some(Step { path, action, what }))
 }
 
 /// The hosts of the URLs that `config` advertises, and `more`.

@@ -29,6 +29,7 @@ use crate::machine::settings::{
 use crate::machine::systemctl;
 use crate::machine::waiting::DEFAULT_TIMEOUT;
 use crate::report::Report;
+use certificates::request_admin;
 use etcd_base::types::url::{Scheme, Url};
 use etcd_cluster::startup::{self, stored_identity};
 use etcd_command::guard::{DRY_RUN, Harm, Plan};
@@ -136,7 +137,7 @@ impl<'a> Member<'a> {
     /// Takes the addresses from the flags. Otherwise the present ones stay, unless they are
     /// `localhost` on a machine that joins, or are no longer this machine's.
     fn choose_addresses(&mut self) -> Result<(), CommandError> {
-        let present = &self.present;
+        let present = &self.present.as_configured();
         let args = self.args;
         let peers = &present.member.initial_advertise_peer_urls;
         let is_new = self.token.is_some() && peers.iter().all(|url| url.host() == "localhost");
@@ -284,7 +285,14 @@ impl<'a> Member<'a> {
             self.leave()?;
         }
         self.steps.extend(enrolment.install(self.context)?);
-        self.request_admin(&enrolment.issuers()?)?;
+        let issuers = enrolment.issuers()?;
+        self.steps.extend(request_admin(
+            &layout,
+            &token.name,
+            &issuers,
+            self.context,
+            &mut self.report,
+        )?);
         if repairs {
             if !leaves && (begins_anew || self.needs_new_store()?) {
                 self.adopt_policy(&token, policy, Before::Repairing)?;
@@ -408,8 +416,16 @@ impl<'a> Member<'a> {
         members.retain(|one| one.name != name && one.peer_urls != own_urls);
         if !members.is_empty() {
             members.push(issuer::Member { id: 0, name: name.clone(), peer_urls: own_urls });
-            self.settings.set(INITIAL_CLUSTER, issuer::initial_cluster(&members, 0, &name));
-            self.settings.set(INITIAL_STATE, "existing");
+            self.join_through(&members, &name);
+        }
+    }
+
+    /// Puts `members` into `initial-cluster`, where the ID 0 stands for this member.
+    fn join_through(&mut self, members: &[issuer::Member], name: &str) {
+        self.settings.set(INITIAL_CLUSTER, issuer::initial_cluster(members, 0, name));
+        self.settings.set(INITIAL_STATE, "existing");
+        if self.present.is_in_transition() {
+            self.settings = self.settings.clone().secured();
         }
     }
 

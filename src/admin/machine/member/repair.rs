@@ -224,8 +224,7 @@ impl Member<'_> {
             issuer::Member { id: 1, name: String::new(), peer_urls: vec![contact.to_string()] },
             issuer::Member { id: 0, name: name.clone(), peer_urls: own.collect() },
         ];
-        self.settings.set(INITIAL_CLUSTER, issuer::initial_cluster(&members, 0, name));
-        self.settings.set(INITIAL_STATE, "existing");
+        self.join_through(&members, name);
     }
 
     pub(super) fn diagnose(&self, config: &Config) -> Result<Repair, CommandError> {

@@ -26,7 +26,7 @@ fn every_kind_of_advice_has_a_scenario() {
         RejoinWithToken Join SaveStore OwnFiles ProtectKey SyncClock
         CreateToken StartIssuer RenewCertificates RenewApplications RotateCas MakeBackup
         EnableBackups EncryptBackups StartArchive ReadBackupLog ReadPkiLog ScheduleRenewal
-        EncryptArchive;
+        EncryptArchive TakeOver ShowTransition FinishTransition;
         Compact Defragment DisarmAlarms EnableAuthentication RemoveMember ListMembers ShowLoad
         ShowSpace SaveSnapshot SaveBackup RunArchive ForgetBackup;
         Init InitCertificates InitAtAddress SetAddress Join JoinAnew JoinAsApplication Rejoin Leave

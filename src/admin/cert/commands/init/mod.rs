@@ -20,7 +20,7 @@ use crate::machine::Machine;
 use crate::machine::joined::Joined;
 use crate::machine::other_member::Setup;
 use crate::machine::settings::{self, DATA_DIR, INITIAL_CLUSTER, NEAR_QUOTA, Settings};
-use crate::machine::{new_cluster, systemctl};
+use crate::machine::{new_cluster, systemctl, takeover};
 use crate::report::Report;
 use etcd_base::args::flags;
 use etcd_base::types::url::Url;
@@ -35,7 +35,7 @@ use etcd_pki::certs::{
 use etcd_pki::issuer::{IssuerAddress, PORT};
 use etcd_storage::datadir;
 
-flags! { FLAGS + [ADDRESS, NOW, SAN, TTL, KEY_TYPE, FORCE, DRY_RUN, YES, ACCEPT_LOSS];
+flags! { pub(crate) FLAGS + [ADDRESS, NOW, SAN, TTL, KEY_TYPE, FORCE, DRY_RUN, YES, ACCEPT_LOSS];
     CA_TTL: String = "ca-ttl", "Validity of the CAs.", placeholder("10y");
     SET: String = "set",
         "Also create the member and client certificates listed in this YAML file.\n    \
@@ -55,6 +55,12 @@ flags! { FLAGS + [ADDRESS, NOW, SAN, TTL, KEY_TYPE, FORCE, DRY_RUN, YES, ACCEPT_
     IF_NEEDED: bool = "if-needed",
         "Run only if certificate files are missing from the server's own --pki-dir. A service\n    \
              uses this flag to create the files at its first start.";
+    OLD_CA_KEY: String = "old-ca-key",
+        "When a member is taken over: the key of the CA that its clients trust. That CA then signs\n    \
+             the new root. The key is only read.",
+        placeholder("FILE");
+    OLD_CA: String = "old-ca",
+        "The certificate of that CA, if the member's settings name no file with it.", placeholder("FILE");
     ISSUER: Vec<String> = "issuer",
         "URLs of the certificate issuer (`etcd cert serve`) at which this machine's server renews\n    \
              its certificates. Default: this machine.",
@@ -74,6 +80,10 @@ and other machines can join. That also works on a member that has run on localho
 its data. The configuration of a new cluster gets --compact-near-quota. Of the server's flags, the
 name, the data directory, the client and peer URLs and the initial cluster are written;
 `etcd config set` adds other settings.
+
+On a packaged machine whose member runs with plaintext or with certificates from another CA, the
+command takes that member over, and restarts it. The member keeps its data, addresses and settings, and
+its clients keep working; see `etcd cert transition --help`.
 
 Existing files are kept, so the command may be run again: it creates only the missing files.
 --force replaces everything, including the CAs; certificates issued before are then no longer
@@ -99,6 +109,12 @@ const START_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// `etcd init` promises a member even where it writes no settings; `etcd cert init` only certificates.
 fn run_init(args: &Args, context: &Context) -> Result<Report, CommandError> {
+    if !args.on(&IF_NEEDED)
+        && !configures(args)
+        && let Some(report) = takeover::run(None, args, context)?
+    {
+        return Ok(report);
+    }
     if !args.on(&IF_NEEDED) && !configures(args) && !context::layout(args)?.root().exists() {
         refuse_other_member(args, context)?;
     }
@@ -130,7 +146,17 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         return first_start::run(args, context);
     }
     if configures(args) {
+        if let Some(report) = takeover::run(None, args, context)? {
+            return Ok(report);
+        }
         refuse_other_member(args, context)?;
+    }
+    if let Some(flag) = [&OLD_CA_KEY, &OLD_CA].iter().find(|flag| args.is_given(flag)) {
+        return Err(CommandError::Usage(format!(
+            "--{} is for a member that is taken over, and this machine has no such member; nothing \
+             was changed",
+            flag.name
+        )));
     }
     let set = Set::of(args)?;
     let layout = context::layout(args)?;
@@ -221,7 +247,7 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
     Ok(report)
 }
 
-fn lifetimes(args: &Args, set: &Set) -> Result<Lifetimes, CommandError> {
+pub(crate) fn lifetimes(args: &Args, set: &Set) -> Result<Lifetimes, CommandError> {
     let usual = Lifetimes::default();
     Ok(Lifetimes {
         ca: args.ttl(&CA_TTL)?.or(set.ca_ttl).unwrap_or(usual.ca),
@@ -230,7 +256,7 @@ fn lifetimes(args: &Args, set: &Set) -> Result<Lifetimes, CommandError> {
 }
 
 /// Each file is reported once, with its first change.
-fn add_steps(steps: &mut Vec<Step>, more: Vec<Step>) {
+pub(crate) fn add_steps(steps: &mut Vec<Step>, more: Vec<Step>) {
     for step in more {
         steps.retain(|known| known.path != step.path || known.action != Action::Kept);
         if steps.iter().all(|known| known.path != step.path) {
@@ -332,6 +358,20 @@ pub(crate) fn make(
     add_names: bool,
     report: &mut Report,
 ) -> Result<Vec<Step>, CommandError> {
+    let hosts = wanted(config, &context::sans(args, &SAN)?).into();
+    make_for(pki, config, hosts, args, lives, add_names, report)
+}
+
+/// Like [`make`], with the SANs of each certificate.
+pub(crate) fn make_for(
+    pki: &Pki,
+    config: &Config,
+    hosts: Vec<(Purpose, Vec<String>)>,
+    args: &Args,
+    lives: Lifetimes,
+    add_names: bool,
+    report: &mut Report,
+) -> Result<Vec<Step>, CommandError> {
     let force = args.on(&FORCE);
     let mut steps = pki.ensure_cas(lives.ca, force)?;
     let member =
@@ -347,7 +387,7 @@ pub(crate) fn make(
         (Some(_), Some(known)) => known,
         (Some(name), None) => Some(pki.new_machine_id(name)?),
     };
-    for (purpose, hosts) in wanted(config, &context::sans(args, &SAN)?) {
+    for (purpose, hosts) in hosts {
         let common_name = if purpose == Purpose::Client { ADMIN } else { short(&name) }.to_owned();
         let files = pki.layout().pair(purpose, &common_name);
         let mut leaf =

@@ -7,7 +7,7 @@ use crate::cert::context::{self, root_key_advice};
 use crate::error::CommandError;
 use crate::flags::NOW;
 use crate::machine::Machine;
-use crate::machine::settings::{initial_cluster, secure};
+use crate::machine::settings::initial_cluster;
 use crate::report::Report;
 use etcd_base::types::shell::shell_word;
 use etcd_base::types::url::Url;
@@ -44,7 +44,7 @@ pub(super) fn report_next(
     report: &mut Report,
 ) {
     let all: Vec<String> = super::flags(layout).into_iter().chain(url_flags(config)).collect();
-    let url = config.member.advertise_client_urls.first().map(|url| secure(url).to_string());
+    let url = config.member.advertise_client_urls.first().map(|url| url.with_tls().to_string());
     let ctl = context::etcdctl(&url.unwrap_or_default(), &layout.root(), &layout.admin())
         + " put foo bar";
     let quote = |flag: &String| flag.split('=').map(shell_word).collect::<Vec<_>>().join("=");
@@ -99,7 +99,7 @@ fn url_flags(config: &Config) -> Vec<String> {
         ("initial-advertise-peer-urls", &member.initial_advertise_peer_urls),
     ];
     let text = |urls: &[Url]| {
-        let urls: Vec<String> = urls.iter().map(|url| secure(url).to_string()).collect();
+        let urls: Vec<String> = urls.iter().map(|url| url.with_tls().to_string()).collect();
         urls.join(",")
     };
     let mut flags: Vec<String> =

@@ -1,0 +1,128 @@
+//! What all members say of their transition.
+
+use std::collections::BTreeMap;
+
+use futures::future::join_all;
+use serde_json::{Value, json};
+
+use crate::cert::context::{self, short_duration};
+use crate::error::CommandError;
+use crate::machine::takeover::old_member::parse;
+use crate::machine::takeover::token_command;
+use crate::machine::voters::Voters;
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::transition::{OldClient, Progress, Transition};
+use etcd_base::types::url::Url;
+use etcd_cluster::startup::{peer_credentials, progress_at};
+use etcd_config::Config;
+use etcd_installation::CertTask;
+
+pub(crate) struct MemberProgress {
+    /// Zero for a member that only the settings list.
+    pub(crate) id: u64,
+    pub(crate) name: String,
+    pub(crate) peer_urls: Vec<Url>,
+    /// `None` for a member that has not started in a transition. The error says why it does not respond.
+    pub(crate) progress: Result<Option<Progress>, String>,
+}
+
+impl MemberProgress {
+    pub(super) fn reported(&self) -> Option<&Progress> {
+        self.progress.as_ref().ok()?.as_ref()
+    }
+
+    pub(super) fn state(&self, has_closed: bool) -> String {
+        match self.progress.as_ref().map(|it| it.as_ref().map(|it| it.stage)) {
+            Ok(Some(Transition::Open)) => "accepts new certificates and the old ways".to_owned(),
+            Ok(Some(Transition::Closing)) => "is about to require mutual TLS".to_owned(),
+            Ok(None) if !has_closed => "has not been taken over".to_owned(),
+            Ok(_) => "requires mutual TLS".to_owned(),
+            Err(why) => format!("does not respond ({why})"),
+        }
+    }
+}
+
+pub(crate) struct Overview {
+    pub(super) members: Vec<MemberProgress>,
+    pub(super) has_quorum: bool,
+}
+
+impl Overview {
+    pub(crate) fn take(config: &Config) -> Result<Self, CommandError> {
+        let voters = Voters::around(config)?;
+        let listed: Vec<(u64, String, Vec<Url>)> = match &voters {
+            Some(voters) => {
+                voters.members.iter().map(|it| (it.id, it.label(), parse(&it.peer_urls))).collect()
+            }
+            None => config
+                .cluster
+                .initial_members
+                .iter()
+                .map(|(name, urls)| (0, name.clone(), urls.clone()))
+                .collect(),
+        };
+        let credentials = peer_credentials(config)?;
+        let calls = listed.into_iter().map(async |(id, name, peer_urls)| {
+            let progress = match progress_at(config, credentials.as_ref(), &peer_urls).await {
+                Ok(Some(other)) if id != 0 && other.member != id => {
+                    Err("another member has its URL".to_owned())
+                }
+                progress => progress,
+            };
+            MemberProgress { id, name, peer_urls, progress }
+        });
+        let mut members = context::block_on(join_all(calls))?;
+        members.sort_by(|one, other| one.name.cmp(&other.name));
+        Ok(Self { members, has_quorum: voters.as_ref().is_some_and(Voters::has_majority) })
+    }
+
+    /// The clients that are connected in an old way, or were in the last `seconds`. Each appears once.
+    pub(super) fn old_clients(&self, seconds: u64) -> Vec<OldClient> {
+        let now = unix_time().as_secs();
+        let mut clients = Vec::from_iter(self.reported().flat_map(|it| &it.old_clients));
+        clients.retain(|it| it.is_connected || it.last_seen.saturating_add(seconds) > now);
+        clients.sort_by_key(|it| (it.is_connected, it.last_seen));
+        let latest =
+            BTreeMap::from_iter(clients.into_iter().map(|it| ((&it.address, &it.way), it)));
+        latest.into_values().cloned().collect()
+    }
+
+    pub(super) fn reported(&self) -> impl Iterator<Item = &Progress> {
+        self.members.iter().filter_map(MemberProgress::reported)
+    }
+
+    pub(super) fn json(&self, has_closed: bool) -> Value {
+        let of = |it: &MemberProgress| {
+            let stage = it.reported().map(|it| it.stage);
+            json!({"id": format!("{:x}", it.id), "name": it.name, "stage": stage, "state": it.state(has_closed)})
+        };
+        self.members.iter().map(of).collect()
+    }
+
+    /// What the operator does next in an open transition.
+    pub(crate) fn next_steps(&self) -> Vec<String> {
+        let join = CertTask::Join { token: "TOKEN" }.without_dir();
+        let waiting = self.members.iter().filter(|it| it.reported().is_none());
+        let mut steps = Vec::from_iter(waiting.map(|it| {
+            format!(
+                "take {} over: run `{}` on a member with the CA keys, and `{join}` on {0}",
+                it.name,
+                token_command(&it.name)
+            )
+        }));
+        let create = CertTask::CreateClientToken { name: "NAME" }.without_dir();
+        steps.push(format!("give each application a certificate: `{create}` on a member with the CA keys, and `{join}` on its machine"));
+        steps.push("then require mutual TLS: etcd cert transition finish".to_owned());
+        steps
+    }
+}
+
+pub(super) fn describe(client: &OldClient) -> String {
+    let age = unix_time().as_secs().saturating_sub(client.last_seen).cast_signed();
+    let when = match client.is_connected {
+        true => "connected now".to_owned(),
+        false if age < 60 => format!("last seen {age}s ago"),
+        false => format!("last seen {} ago", short_duration(age)),
+    };
+    format!("{} {}, {when}", client.address, client.way)
+}

@@ -1,0 +1,106 @@
+//! Restarts a member with the package's unit, and says what is left to do in its cluster.
+
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::old_member::process_with;
+use super::root_login::RootLogin;
+use super::saved::Saved;
+use crate::cert::commands::transition::overview::Overview;
+use crate::cert::context::{self, root_key_advice};
+use crate::error::CommandError;
+use crate::machine::systemctl;
+use crate::machine::voters::Voters;
+use crate::report::Report;
+use etcd_cluster::startup::{peer_credentials, progress_at};
+use etcd_config::Config;
+use etcd_pki::certs::Layout;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const START_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a member that responds gets to find a quorum, if there was none before.
+const NO_QUORUM_TIMEOUT: Duration = Duration::from_secs(10);
+const WAY_BACK: &str = "To return to the member's old unit, run `etcd cert transition abort`.";
+
+pub(super) struct Restart<'a> {
+    /// The configuration under the package's unit.
+    pub(super) config: &'a Config,
+    pub(super) layout: &'a Layout,
+}
+
+impl Restart<'_> {
+    /// Whether the member is stopped, or is still the old process.
+    pub(super) fn is_needed(&self) -> Result<bool, CommandError> {
+        let credentials = peer_credentials(self.config)?;
+        let urls = &self.config.member.initial_advertise_peer_urls;
+        let progress = context::block_on(progress_at(self.config, credentials.as_ref(), urls))?;
+        Ok(!matches!(progress, Ok(Some(_))))
+    }
+
+    /// Restarts the member if `old` says how it runs. `voters` are those from before.
+    pub(super) fn complete(
+        &self,
+        old: Option<&Saved>,
+        voters: Option<&Voters>,
+        report: &mut Report,
+    ) -> Result<(), CommandError> {
+        if let Some(old) = old {
+            self.stop(old)?;
+        }
+        systemctl::start()?;
+        let waited = match voters.is_some_and(Voters::has_majority) {
+            true => systemctl::await_voter(START_TIMEOUT).map(Some),
+            false => self.await_response(),
+        };
+        match waited.map_err(|error| error.after(WAY_BACK))? {
+            Some(line) => {
+                report.say(line);
+                if self.layout.has_ca() {
+                    RootLogin::new(self.config, self.layout)?.add_service_users(report)?;
+                }
+                systemctl::retry_first_backup();
+            }
+            None => report.say("etcd.service is running, and votes once a majority of the members has been taken over"),
+        }
+        report.set("transition", "open".into());
+        let mut next = Overview::take(self.config)?.next_steps();
+        next.extend(root_key_advice(self.layout));
+        report.next(&next);
+        Ok(())
+    }
+
+    fn stop(&self, old: &Saved) -> Result<(), CommandError> {
+        if let Some(unit) = old.other_unit() {
+            systemctl::run("systemctl", &["stop", unit])?;
+        }
+        systemctl::stop()?;
+        let process = || process_with(&self.config.member.data_dir);
+        let Some(id) = process() else { return Ok(()) };
+        // The process may have ended meanwhile.
+        let _ = Pid::from_raw(id.cast_signed()).map(|id| kill_process(id, Signal::TERM));
+        let deadline = Instant::now() + STOP_TIMEOUT;
+        while let Some(id) = process() {
+            if Instant::now() >= deadline {
+                return Err(CommandError::Failed(format!(
+                    "process {id} still runs the member; stop it for good, and repeat the command"
+                )));
+            }
+            context::block_on(async { tokio::time::sleep(POLL_INTERVAL).await })?;
+        }
+        Ok(())
+    }
+
+    /// Waits for a member that may find no quorum. Returns the line to print if it has found one.
+    fn await_response(&self) -> Result<Option<String>, CommandError> {
+        let deadline = Instant::now() + START_TIMEOUT;
+        while self.is_needed()? {
+            if systemctl::wait_until_voter(POLL_INTERVAL)?.is_ok() || Instant::now() >= deadline {
+                return systemctl::await_voter(POLL_INTERVAL).map(Some);
+            }
+        }
+        let status = systemctl::wait_until_voter(NO_QUORUM_TIMEOUT)?;
+        Ok(status.ok().map(|status| format!("etcd.service is {status}")))
+    }
+}

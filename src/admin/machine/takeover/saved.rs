@@ -1,0 +1,216 @@
+//! Exchanges a member's unit and settings for those of the package, and back.
+//!
+//! The old files are copied first. While some files are old and some are new, a drop-in keeps the unit
+//! from starting, because such a mixture could serve an empty store.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use super::carried::{Carried, VARIABLES_FILE};
+use super::old_member::OldMember;
+use crate::error::CommandError;
+use crate::machine::systemctl::{self, run};
+use crate::machine::write_keeping_access;
+use etcd_base::files::parent;
+use etcd_base::types::shell::{shell_path, shell_word};
+use etcd_pki::certs::{
+    CertError, New, make_dir, read_json, remove_file, remove_tree, rename, write_all, write_json,
+};
+
+pub(crate) const SAVED_DIR: &str = "/etc/etcd/before-transition";
+const OURS: &str = "etcd.service";
+const YAML_FILE: &str = "/etc/etcd/etcd.conf.yml";
+const BACKUP_DEFAULTS: &str = "/etc/etcd/backup-defaults.conf";
+const PREPARE_TIMERS: &str = "/usr/lib/etcd/prepare-timers";
+/// Where a unit or a drop-in takes precedence over the package's unit.
+const UNIT_DIRS: [&str; 3] =
+    ["/etc/systemd/system", "/run/systemd/system", "/usr/local/lib/systemd/system"];
+const BLOCKER: &str = "zz-etcd-transition.conf";
+
+/// How the member was started, beside the copies of its files.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct Saved {
+    /// `None` for a member that was started by hand.
+    pub(crate) unit: Option<String>,
+    was_enabled: bool,
+    /// The shell command that starts a member without a unit.
+    pub(crate) command: Option<String>,
+    files: Vec<PathBuf>,
+    /// Whether all new files are in place.
+    pub(crate) is_switched: bool,
+}
+
+fn record(dir: &Path) -> PathBuf {
+    dir.join("saved.json")
+}
+
+fn copy_in(dir: &Path, file: &Path) -> PathBuf {
+    dir.join(file.strip_prefix("/").unwrap_or(file))
+}
+
+fn drop_in(unit: &str, name: &str) -> PathBuf {
+    PathBuf::from(format!("{}/{unit}.d/{name}", UNIT_DIRS[0]))
+}
+
+/// The files that decide how `etcd.service` starts, apart from the package's unit.
+fn present_files() -> Vec<PathBuf> {
+    let mut files = Vec::from([VARIABLES_FILE, YAML_FILE, BACKUP_DEFAULTS].map(PathBuf::from));
+    for dir in UNIT_DIRS.map(Path::new) {
+        files.push(dir.join(OURS));
+        let drop_ins = fs::read_dir(dir.join(format!("{OURS}.d"))).into_iter().flatten().flatten();
+        files.extend(
+            drop_ins
+                .map(|entry| entry.path())
+                .filter(|path| path.extension() == Some("conf".as_ref())),
+        );
+    }
+    files.retain(|file| file.symlink_metadata().is_ok() && !file.ends_with(BLOCKER));
+    files
+}
+
+/// Copies durably, with owner, mode and label. A link stays a link.
+fn copy(from: &Path, to: &Path) -> Result<(), CommandError> {
+    make_dir(parent(to), 0o755, None)?;
+    let [source, target] = [from, to].map(|path| path.display().to_string());
+    run("cp", &["--archive", "--remove-destination", "--", &source, &target])?;
+    let synced = [to, parent(to)].into_iter().filter(|path| !path.is_symlink());
+    for path in synced {
+        let flushed = File::open(path).and_then(|file| file.sync_all());
+        flushed.map_err(|source| CertError::Write { path: path.to_owned(), source })?;
+    }
+    Ok(())
+}
+
+fn write_drop_in(unit: &str, name: &str, text: &str) -> Result<(), CommandError> {
+    let path = drop_in(unit, name);
+    make_dir(parent(&path), 0o755, None)?;
+    Ok(write_all(&[New::public(&path, text, None)])?)
+}
+
+fn block(unit: &str, why: &str) -> Result<(), CommandError> {
+    write_drop_in(unit, BLOCKER, &format!("# {why}\n[Unit]\nConditionPathExists=!/\n"))
+}
+
+fn block_ours() -> Result<(), CommandError> {
+    block(
+        OURS,
+        "`etcd init`, `etcd join` or `etcd cert transition abort` has not finished. Repeat that command.",
+    )?;
+    systemctl::reload_units()
+}
+
+fn unblock(unit: &str) -> Result<(), CommandError> {
+    remove_file(&drop_in(unit, BLOCKER))?;
+    systemctl::reload_units()
+}
+
+impl Saved {
+    pub(crate) fn read() -> Result<Option<Self>, CommandError> {
+        Ok(read_json(&record(SAVED_DIR.as_ref()))?)
+    }
+
+    /// Copies the present files, in place of those of an earlier transition.
+    pub(super) fn take(old: &OldMember) -> Result<Self, CommandError> {
+        let staged = Path::new(SAVED_DIR).with_extension("new");
+        remove_tree(&staged)?;
+        make_dir(&staged, 0o700, None)?;
+        let files = present_files();
+        files.iter().try_for_each(|file| copy(file, &copy_in(&staged, file)))?;
+        let unit = old.unit();
+        let was_enabled = unit.as_deref().is_some_and(|unit| {
+            run("systemctl", &["is-enabled", unit]).is_ok_and(|it| it.trim() == "enabled")
+        });
+        let command = unit.is_none().then(|| command_of(old));
+        let saved = Self { unit, was_enabled, command, files, is_switched: false };
+        write_json(&record(&staged), &saved, None)?;
+        Self::forget()?;
+        rename(&staged, SAVED_DIR.as_ref())
+            .map_err(|source| CertError::Write { path: staged, source })?;
+        Ok(saved)
+    }
+
+    pub(crate) fn forget() -> Result<(), CommandError> {
+        remove_file(&record(SAVED_DIR.as_ref()))?;
+        Ok(remove_tree(SAVED_DIR.as_ref()).map(drop)?)
+    }
+
+    /// The old unit, if it has another name than ours.
+    pub(crate) fn other_unit(&self) -> Option<&str> {
+        self.unit.as_deref().filter(|unit| *unit != OURS)
+    }
+
+    /// Puts the new files in place. The old server keeps running, and the unit stays blocked.
+    pub(super) fn replace_files(&self, carried: &Carried) -> Result<(), CommandError> {
+        block_ours()?;
+        if let Some(unit) = self.other_unit() {
+            block(unit, "etcd.service has taken this unit's member over.")?;
+        }
+        if let Some(unit) = self.unit.as_deref().filter(|_| self.was_enabled) {
+            run("systemctl", &["disable", unit])?;
+        }
+        for file in self.files.iter().filter(|file| !file.starts_with("/etc/etcd")) {
+            remove_file(file)?;
+        }
+        write_drop_in(OURS, "earlier-unit.conf", &carried.drop_in)?;
+        write_all(&[New::public(YAML_FILE.as_ref(), &carried.yaml, None)])?;
+        if carried.has_secrets {
+            write_all(&[New::private(VARIABLES_FILE.as_ref(), &carried.variables, None)])?;
+        } else {
+            write_keeping_access(VARIABLES_FILE.as_ref(), &carried.variables)?;
+        }
+        run(PREPARE_TIMERS, &["taken-over"])?;
+        systemctl::reload_units()
+    }
+
+    /// From here on, a boot starts the member with the new files. It can be repeated.
+    pub(super) fn commit(&mut self) -> Result<(), CommandError> {
+        self.set_switched(true)?;
+        run("systemctl", &["enable", OURS])?;
+        unblock(OURS)
+    }
+
+    pub(crate) fn set_switched(&mut self, is_switched: bool) -> Result<(), CommandError> {
+        self.is_switched = is_switched;
+        Ok(write_json(&record(SAVED_DIR.as_ref()), self, None)?)
+    }
+
+    /// Puts the old files back, and starts nothing. It can be repeated.
+    pub(crate) fn restore(&mut self) -> Result<(), CommandError> {
+        block_ours()?;
+        self.set_switched(false)?;
+        run("systemctl", &["disable", OURS])?;
+        for file in present_files().iter().filter(|file| !self.files.contains(file)) {
+            remove_file(file)?;
+        }
+        self.files.iter().try_for_each(|file| copy(&copy_in(SAVED_DIR.as_ref(), file), file))?;
+        if let Some(unit) = self.unit.as_deref().filter(|_| self.was_enabled) {
+            run("systemctl", &["enable", unit])?;
+        }
+        self.other_unit().into_iter().chain([OURS]).try_for_each(unblock)
+    }
+}
+
+fn command_of(old: &OldMember) -> String {
+    let launch = &old.installation.launch;
+    let variables = launch.variables.iter().filter(|(name, _)| name.starts_with("ETCD_"));
+    let variables = variables.map(|(name, value)| format!("{name}={}", shell_word(value)));
+    let flags = launch.args.iter().map(|word| shell_word(&word.to_string_lossy()).to_string());
+    let words = Vec::from_iter(variables.chain(["etcd".to_owned()]).chain(flags));
+    format!("cd {} && {}", shell_path(&launch.directory), words.join(" "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_released_record_is_read() {
+        let sample = include_str!("../../../../tests/released/transition/saved.json");
+        let saved: Saved = serde_json::from_str(sample).unwrap();
+        assert_eq!((saved.other_unit(), saved.files.len()), (Some("etcd3.service"), 1));
+        assert!(saved.was_enabled && saved.is_switched);
+    }
+}
