@@ -162,6 +162,6 @@ pub(super) fn check(facts @ Facts { files, survey, now, .. }: &Facts, report: &m
         with_token(survey, finding, "Unless this machine's clock is wrong", &files.name, on)
     } else {
         let text = "Unless this machine's clock is wrong, renew the certificate:";
-        finding.advise(text, &Advice::RenewCertificates, on)
+        survey.advise_takeover(finding.advise(text, &Advice::RenewCertificates, on))
     });
 }

@@ -39,6 +39,7 @@ mod service_findings;
 mod standbys;
 mod storage;
 mod survey;
+mod transition;
 mod units;
 
 use std::path::{Path, PathBuf};

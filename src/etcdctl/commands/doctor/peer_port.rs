@@ -29,10 +29,10 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
         let summary =
             "A peer port does not verify certificates, so whoever reaches it can act as a member.";
         let finding = Finding::new(Severity::warning_if(is_public), "peers-unverified", summary);
-        report.add(finding.evidence(evidence).advice(
+        report.add(survey.advise_takeover(finding.evidence(evidence).advice(
             "Replace --peer-auto-tls with certificates from a single CA on \
                 all members, and set --peer-trusted-ca-file to that CA. Until \
                 then, let only members reach the peer port.",
-        ));
+        )));
     }
 }

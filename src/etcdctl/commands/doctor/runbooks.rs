@@ -34,7 +34,7 @@ pub(super) fn path(id: &str) -> String {
             "unexpected-member.md"
         }
         "archive-plaintext" | "ca-rotation" | "clients-unverified" | "no-authentication"
-        | "peers-unverified" | "plaintext" | "root-key" => "weak-security.md",
+        | "peers-unverified" | "plaintext" | "root-key" | "transition" => "weak-security.md",
         "advertises-localhost"
         | "force-new-cluster"
         | "next-pod"

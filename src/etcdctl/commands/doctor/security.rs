@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::probe::ISSUER_UP;
 use super::report::Report;
 use super::survey::{Probe, Seen, Survey, name_of};
 use etcd_admin::checklist::{Finding, Severity};
@@ -57,7 +58,7 @@ fn certificates(
         return;
     }
     report.checked("certificates");
-    if probe.metrics.value("etcd_rs_tls_issuer_up").is_none() {
+    if probe.metrics.value(ISSUER_UP).is_none() {
         report.unchecked(
             "automatic certificate renewal: for some members, doctor found no certificate \
              issuer (the service that renews certificates)",
@@ -89,7 +90,9 @@ fn certificates(
             let finding = finding.evidence([format!("{file} {}", expiry(left))]);
             // No renewal extends what ends with its CA.
             let cause = if ends_of_cas.contains(&(end as i64)) { "authority" } else { kind };
-            report.add(with_renewal(survey, finding, cause, name, probe));
+            let finding = with_renewal(survey, finding, cause, name, probe);
+            let is_foreign = kind != "revocations" && probe.metrics.value(ISSUER_UP).is_none();
+            report.add(if is_foreign { survey.advise_takeover(finding) } else { finding });
         }
     }
 }
@@ -265,7 +268,7 @@ fn plaintext(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
         }
     }
     report.checked("TLS");
-    if !evidence.is_empty() {
+    if !evidence.is_empty() && !survey.is_in_transition() {
         let summary = "Other machines can connect to etcd without TLS.";
         let finding = Finding::new(Severity::Warning, "plaintext", summary).evidence(evidence);
         let here = survey.here();
@@ -280,13 +283,11 @@ fn plaintext(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
                 Certificates::Ours(_) | Certificates::Foreign
             ) =>
             {
-                finding.advice("Listen only on localhost, or change those URLs to https://.")
+                survey.advise_takeover(
+                    finding.advice("Listen only on localhost, or change those URLs to https://."),
+                )
             }
-            None => finding.advice(
-                "Listen only on localhost, or give each member certificates in its present \
-                 settings and change the URLs to https://, as described in the manual's runbook \
-                 on weak security.",
-            ),
+            None => survey.advise_takeover(finding).advice("Or listen only on localhost."),
         });
     }
 }

@@ -123,7 +123,7 @@ impl Survey {
                         newest = progress;
                     }
                     self.probes.push(probe);
-                    next = self.missing().flat_map(|it| it.client_ur_ls.clone()).collect();
+                    next = self.urls_of_missing();
                 }
                 found = &mut standings, if needs_peers => {
                     self.standings = found.unwrap_or_default();
@@ -134,9 +134,29 @@ impl Survey {
                         next = members.flat_map(|it| it.client_urls.clone()).collect();
                     }
                 }
-                else => return,
+                else => break,
             }
         }
+        let is_listed = |url: &String| self.members.iter().any(|it| it.client_ur_ls.contains(url));
+        let urls = self.members.iter().flat_map(|it| &it.client_ur_ls);
+        let guessed = Vec::from_iter(urls.map(|url| with_tls(url)).filter(|url| !is_listed(url)));
+        self.probes.retain(|probe| {
+            probe.responds() || probe.is_given || !guessed.contains(&probe.endpoint)
+        });
+    }
+
+    /// A member in a transition advertises plaintext and takes TLS too. Over plaintext, doctor would
+    /// have no login, and would count as a client that the transition must wait for.
+    fn urls_of_missing(&self) -> Vec<String> {
+        let has_tls = |probe: &Probe| probe.url().is_some_and(|url| url.scheme.is_tls());
+        let prefers_tls =
+            self.probes.iter().any(|probe| probe.is_in_transition() && has_tls(probe));
+        let choose = |url: &String| {
+            let secured = with_tls(url);
+            let has_failed = self.probes.iter().any(|probe| probe.endpoint == secured);
+            if prefers_tls && !has_failed { secured } else { url.clone() }
+        };
+        self.missing().flat_map(|it| &it.client_ur_ls).map(choose).collect()
     }
 
     fn missing(&self) -> impl Iterator<Item = &Member> {
@@ -252,4 +272,8 @@ impl Survey {
 /// A member has no name until it has started.
 pub(super) fn name_of(member: &Member) -> String {
     if member.name.is_empty() { format!("{:x}", member.id) } else { member.name.clone() }
+}
+
+fn with_tls(url: &str) -> String {
+    Url::parse(url).map_or_else(|_| url.to_owned(), |url| url.with_tls().to_string())
 }

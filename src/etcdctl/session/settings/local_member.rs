@@ -72,7 +72,18 @@ fn over_tls(
         .ok_or("the member has no --cert-file, so its identity cannot be verified")?;
     check_readable(served)?;
     let chain = certificates_in(served);
-    let url = urls.iter().find(|url| chain.first().is_some_and(|own| own.is_for(url.host())));
+    // During a transition, the member may present its old certificate instead.
+    let old = tls
+        .old
+        .iter()
+        .flat_map(|old| &old.cert_file)
+        .flat_map(|file| certificates_in(file).into_iter().next());
+    let old = Vec::from_iter(old);
+    let is_served = |url: &&Url| {
+        chain.first().is_some_and(|own| own.is_for(url.host()))
+            && old.iter().all(|old| old.is_for(url.host()))
+    };
+    let url = urls.iter().find(is_served);
     let url = url.ok_or_else(|| {
         format!(
             "the server certificate {} is not valid for any of the member's client URLs",

@@ -12,6 +12,7 @@ use super::survey::{Probe, Survey};
 use super::{
     addresses, applications, backup_settings, clocks, data, forced_start, issuers, logs, members,
     memory, names, other_clusters, peer_port, pods, security, service_findings, standbys, storage,
+    transition,
 };
 use etcd_installation::Installation;
 
@@ -60,6 +61,7 @@ pub(super) fn judge(facts: &Facts) -> Report {
     storage::check(survey, &mut report);
     memory::check(survey, &mut report);
     logs::check(survey, &mut report);
+    transition::check(survey, &mut report);
     peer_port::check(survey, &mut report);
     security::check(survey, facts.now + clocks::common_lead(survey) as f64, &mut report);
     issuers::check(facts, &mut report);
