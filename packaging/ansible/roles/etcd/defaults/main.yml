@@ -11,4 +11,7 @@ etcd_settings: {}
 etcd_applications: []
 etcd_migrate: false
 etcd_client_environment: {}
+etcd_mutual_tls: ""
+etcd_old_ca_key: ""
+etcd_seen_within: 24h
 etcd_timeout: 300

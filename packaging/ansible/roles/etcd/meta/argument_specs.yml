@@ -53,6 +53,18 @@ argument_specs:
       etcd_client_environment:
         description: The C(ETCDCTL_*) variables with which a host reaches its own member, if that has been migrated.
         type: dict
+      etcd_mutual_tls:
+        description: >-
+          With C(offer), migrated members get the built-in CAs, and keep accepting what they accept now. C(require) also ends
+          that transition, unless an old client has been seen.
+        type: str
+        choices: ["", offer, require]
+      etcd_old_ca_key:
+        description: The path, on the group's first host, of the key of the CA that the clients trust.
+        type: str
+      etcd_seen_within:
+        description: How long no old client must have been seen before C(require) ends the transition.
+        type: str
       etcd_timeout:
         description: The seconds to wait for a join, and at least for a healthy cluster.
         type: int

@@ -65,3 +65,11 @@
       loop_control:
         loop_var: etcd_application
         label: "{{ etcd_application.name }}"
+
+    # The first host ends the transition for all, and each member then deletes that directory.
+    - name: Require mutual TLS, unless a client would be locked out
+      ansible.builtin.command:
+        argv: [etcd, cert, transition, finish, --yes, "--seen-within={{ etcd_seen_within }}", "--timeout={{ etcd_timeout }}s"]
+        removes: /etc/etcd/pki/transition
+      throttle: 1
+      when: _etcd_is_member and etcd_mutual_tls == 'require'

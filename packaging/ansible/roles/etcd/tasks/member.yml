@@ -5,9 +5,12 @@
     _etcd_dry_run: "{{ ansible_check_mode }}"
   when: not _etcd_is_running
 
+- name: Give a migrated member mutual TLS
+  ansible.builtin.include_tasks: take_over.yml
+  when: etcd_mutual_tls | length > 0
+
 - name: See whether the member has the unit and the certificates that it had with the Go etcd
-  ansible.builtin.shell: >-
-    cd /etc/systemd/system && test -f etcd.service && ! grep -q ETCD_MEMBER_FILE etcd.service && test ! -e /etc/etcd/pki/member.json
+  ansible.builtin.shell: "{{ _etcd_old_unit_test }}" # noqa: command-instead-of-shell
   register: _etcd_old_unit
   check_mode: false
   changed_when: false

@@ -6,11 +6,19 @@ _etcd_has_apt: "{{ ansible_facts.pkg_mgr == 'apt' }}"
 _etcd_package_name: "etcd{{ '' if etcd_version in ['', 'latest'] else ('=' if _etcd_has_apt else '-') ~ etcd_version }}"
 _etcd_newer_state: "{{ 'latest' if etcd_version in ['', 'latest'] else 'present' }}"
 _etcd_is_go: "{{ _etcd_is_member and _etcd_installed.rc == 0 and 'etcd in Rust' not in _etcd_installed.stdout }}"
+_etcd_old_unit_test: >-
+  cd /etc/systemd/system && test -f etcd.service && ! grep -q ETCD_MEMBER_FILE etcd.service && test ! -e /etc/etcd/pki/member.json
 _etcd_is_migrated: "{{ _etcd_old_unit.rc == 0 }}"
 # /tmp may forbid programs.
 _etcd_download: /var/cache/etcd-preflight
+# With the old certificates, the role itself would be a client that the transition waits for.
 _etcd_environment: >-
-  {{ ({'ETCDCTL_ENDPOINTS': _etcd_urls.stdout} if _etcd_is_migrated else {}) | combine(etcd_client_environment) }}
+  {{ {} if etcd_mutual_tls and not _etcd_is_migrated
+     else ({'ETCDCTL_ENDPOINTS': _etcd_urls.stdout} if _etcd_is_migrated else {}) | combine(etcd_client_environment) }}
+# The host that creates the CAs for a takeover, or has done so.
+_etcd_first: >-
+  {{ (_etcd_candidates.results | selectattr('rc', 'defined') | selectattr('rc', 'eq', 0) | map(attribute='item') | list
+      + _etcd_members | select('in', ansible_play_batch) | list) | first }}
 _etcd_key_file: "{{ '/etc/apt/keyrings' if _etcd_has_apt else '/etc/pki/rpm-gpg' }}/etcd.asc"
 
 _etcd_setting_words:
