@@ -10,6 +10,20 @@ from hosts import Host, eventually, require
 
 Settings = dict[str, str]
 TLS_SETTINGS = ("cert-file", "key-file", "trusted-ca-file", "client-cert-auth")
+# Only `openssl ca` takes a validity that has begun in the past.
+OPENSSL_CA = """[ca]
+default_ca = old
+[old]
+database = index
+serial = serial
+new_certs_dir = .
+default_md = sha256
+unique_subject = no
+copy_extensions = copy
+policy = any
+[any]
+commonName = supplied
+"""
 
 
 def as_flags(settings: Settings) -> list[str]:

@@ -47,6 +47,8 @@ move_three_hosts() {
   tell_story
 }
 
+secure_a_cluster() { tell_story DEBIAN_ETCD_DIR="$debian_etcd"; }
+
 tell_story_after() { # EARLIER-VERSION
   [[ -n ${ETCD_EARLIER_DIR:-} ]] || fail "ETCD_EARLIER_DIR must name the programs of $1; .ci/run trust builds them"
   git -C "$source" archive --prefix=earlier-sources/ "${commit_of[$1]}" | tar -C "$work" -x

@@ -2,11 +2,12 @@
 
 import re
 import subprocess
+import time
 
 from cluster import Cluster, quoted_commands
 from hosts import Host, eventually, require
 from scenario import scenario
-from setups import token_in
+from setups import OPENSSL_CA, Package, token_in
 
 from .members import rejoin
 
@@ -71,6 +72,36 @@ def expired_certificate(cluster: Cluster) -> None:
     cluster.setup.issue(db3, db3.name)
     cluster.follow(db3, restart)
     cluster.wait_until_gone(db3, "certificate", "service")
+
+
+@scenario(
+    "take-over",
+    "show-transition",
+    "finish-transition",
+    where=lambda setup: setup.is_packaged and not setup.has_our_ca,
+    is_final=True,
+)
+def expiring_certificate(cluster: Cluster) -> None:
+    """a certificate of another CA is near its end, and the operator moves the cluster to the built-in CAs"""
+    db1, *others = cluster.hosts
+    (db1.folder / "ca.cnf").write_text(OPENSSL_CA)
+    until = time.strftime("%Y%m%d%H%M%SZ", time.gmtime(time.time() + 86400))
+    issue = f"""touch index && openssl rand -hex 8 >serial &&
+        openssl req -new -key db1.key -subj /CN=db1 -addext subjectAltName=IP:{db1.address} -out db1.csr &&
+        openssl ca -batch -notext -config ca.cnf -cert ca.crt -keyfile ca.key -in db1.csr \
+        -startdate 20200101000000Z -enddate {until}"""
+    signed = subprocess.run(issue, shell=True, cwd=db1.folder, capture_output=True, text=True, check=True)
+    db1.write("/etc/ssl/etcd/db1.crt", signed.stdout)
+    cluster.follow(db1, cluster.advised(db1, "certificate", "take-over"))
+    for host in cluster.hosts:
+        host.variables = {name: value for name, value in host.variables.items() if not name.startswith("ETCDCTL_")}
+    status = cluster.follow(db1, cluster.advised(db1, "transition", "show-transition"))
+    for host, create in zip(others, re.findall("`(etcd cert token create --role member[^`]*)`", status), strict=True):
+        cluster.follow(host, f"etcd join {token_in(cluster.follow(db1, create))}")
+    cluster.follow(db1, cluster.advised(db1, "transition", "finish-transition"), typed="access")
+    cluster.setup.client_files = Package.client_files
+    cluster.load_certificate()
+    cluster.wait_until_gone(db1, "transition", "certificate")
 
 
 @scenario("renew-applications", where=lambda setup: setup.is_packaged and setup.has_our_ca, is_final=True)

@@ -3,9 +3,10 @@
 import os
 
 from go_hosts import install_centos_etcd, make_old_certificates, old_settings, use_old_gateway
-from hosts import LAYERS, WORK, eventually, power_on, require
+from hosts import LAYERS, WIRE, WORK, eventually, power_on, require
 from lab import CLIENT, Lab, Machine, chapter, copy
 from role import ALL, INVENTORY, VERSION, changes, fails_with, make_like_centos, serve_repositories, write_inventory
+from transition import enrol_writer, is_closed
 
 MIGRATE = ("-e", "etcd_migrate=true")
 FILES = {"CACERT": "ca.crt", "CERT": "writer.crt", "KEY": "writer.key"}
@@ -60,6 +61,21 @@ def migrates_and_goes_on_managing(lab: Lab) -> None:
     lab[3].run("systemctl stop etcd")
     changes(lab, "db3")
     changes(lab, ALL, "-e", "{etcd_settings: {max-txn-ops: 200}}")
+    lab.is_whole(*lab.three())
+
+
+@chapter
+def secures_with_one_variable(lab: Lab) -> None:
+    offer, require_it = (("-e", f"etcd_mutual_tls={value}") for value in ("offer", "require"))
+    before, old_tls = processes(lab), lab.tls
+    changes(lab, ALL, "--check", *offer)
+    require(processes(lab) == before, "check mode has restarted a member")
+    fails_with(lab, f"{WIRE} with the old certificate", *require_it)
+    changes(lab, "", *offer)
+    enrol_writer(lab)
+    changes(lab, "db1", *require_it, "-e", "etcd_seen_within=5s")
+    is_closed(lab, old_tls)
+    changes(lab, "", *require_it)
     lab.ends_well(*lab.three())
 
 
@@ -82,3 +98,4 @@ def migrate_by_role(lab: Lab) -> None:
     touches_no_member_unless_all_pass(lab)
     stops_safely_after_one_member(lab)
     migrates_and_goes_on_managing(lab)
+    secures_with_one_variable(lab)

@@ -1,0 +1,490 @@
+"""Clusters that came from the Go etcd get the built-in CAs by the manual's blocks, under a writer with its old settings."""
+
+import json
+import os
+import re
+import ssl
+import subprocess
+import time
+
+from client import ERRORS, Client
+from go_hosts import make_old_certificates, new_centos_host, old_settings, use_old_gateway
+from hosts import LAYERS, SOURCE, WIRE, WORK, Failure, eventually, power_on, require
+from lab import BUILT, CLIENT, CLIENT_FILES, OUTSIDE, Lab, Machine, chapter, copy, is_as_before, state_of
+from rollout import Controller, start_api_server
+from setups import OPENSSL_CA, token_in
+
+OLD_CA = "--cacert /etc/etcd/ssl/ca.crt --cert /etc/etcd/ssl/writer.crt --key /etc/etcd/ssl/writer.key"
+ADMIN = "/etc/etcd/pki/clients/admin.crt"
+LOAD_BALANCER = "etcd.example.org"
+# A setting that no default of ours has.
+OWN_SETTING = "max-txn-ops"
+OTHER_UNIT = """[Service]
+Type=notify
+ExecStart=/usr/bin/etcd {flags}
+Restart=on-failure
+Nice=3
+
+[Install]
+WantedBy=multi-user.target
+"""
+
+
+def plaintext_settings(host: Machine) -> dict[str, str]:
+    client, peer = (f"http://{host.address}:{port}" for port in (2379, 2380))
+    return {
+        "name": host.name,
+        "listen-client-urls": f"{client},http://127.0.0.1:2379",
+        "advertise-client-urls": client,
+        "listen-peer-urls": peer,
+        "initial-advertise-peer-urls": peer,
+        "initial-cluster": "db1=http://10.0.0.5:2380,db2=http://10.0.0.6:2380,db3=http://10.0.0.7:2380",
+        OWN_SETTING: "200",
+    }
+
+
+def as_flags(settings: dict[str, str]) -> str:
+    return " ".join(f"--{name} {value}" for name, value in settings.items())
+
+
+def new_debian_host(lab: Lab, number: int, variables: list[str]) -> Machine:
+    host = lab[number]
+    mounts = {"/srv/theirs": os.environ["DEBIAN_ETCD_DIR"], "/srv/etcd": BUILT / "first"}
+    host.nspawn_options = [f"--bind-ro={source}:{inside}" for inside, source in mounts.items()]
+    power_on(host)
+    host.run("dpkg --install /srv/theirs/*.deb && mkdir -p /etc/etcd")
+    if CLIENT.exists():
+        copy(host.path("/etc/etcd/ssl"), CLIENT)
+        host.run("chown -R etcd: /etc/etcd/ssl")
+    host.append("/etc/default/etcd", *variables)
+    host.run("systemctl enable etcd && systemctl start --no-block etcd")
+    return host
+
+
+def replace_debians_etcd(host: Machine) -> None:
+    host.run("dpkg --remove etcd-server etcd-client && REPLACE_GO_ETCD=unchecked dpkg --install /srv/etcd/*.deb")
+
+
+def start_by_hand(host: Machine, program: str) -> None:
+    host.spawn("etcd", f"exec {program} --data-dir /opt/etcd/data {as_flags(plaintext_settings(host))}")
+
+
+@chapter
+def plaintext_cluster_of_three_kinds(lab: Lab) -> None:
+    """db1 has Debian's package, db2 a unit of another name with data in /root, and db3 was started by hand."""
+    db1 = lab.new_host(1, LAYERS / "guest")
+    variables = [f"ETCD_{name.upper().replace('-', '_')}={value}" for name, value in plaintext_settings(db1).items()]
+    new_debian_host(lab, 1, variables)
+    db2, db3 = lab.booted(2, 3)
+    for host in (db2, db3):
+        host.run("mkdir -p /opt/go")
+        copy(host.path("/opt/go"), db1.path("/usr/bin/etcd"))
+    unit = OTHER_UNIT.format(flags=f"--data-dir /root/etcd-data {as_flags(plaintext_settings(db2))}")
+    db2.write("/etc/systemd/system/etcd3.service", unit.replace("/usr/bin", "/opt/go"))
+    db2.run("systemctl enable etcd3 && systemctl start --no-block etcd3")
+    start_by_hand(db3, "/opt/go/etcd")
+    eventually(db1.run, "etcdctl put first day")
+    replace_debians_etcd(db1)
+    db2.write("/etc/systemd/system/etcd3.service", unit)
+    db2.run("systemctl daemon-reload && systemctl restart --no-block etcd3")
+    db3.end("etcd")
+    start_by_hand(db3, "etcd")
+    lab.write_to(db1, db2, db3)
+    lab.wait_until_whole()
+
+
+def identities(lab: Lab) -> list[tuple[str, str, str]]:
+    listed = eventually(lambda: lab.call(lab[2], "cluster/member/list"))
+    return sorted((listed["header"]["cluster_id"], member["ID"], member["name"]) for member in listed["members"])
+
+
+def findings(host: Machine, flags: str = "") -> dict[str, dict]:
+    report = json.loads(host.attempt(f"etcdctl doctor -w json {flags}").stdout)
+    return {finding["id"]: finding for finding in report["findings"]}
+
+
+def advised(host: Machine, finding: str, kind: str, flags: str = "") -> str:
+    def find() -> str:
+        found = findings(host, flags)
+        remedies = found.get(finding, {}).get("remedies", [])
+        commands = [remedy["command"] for remedy in remedies if remedy.get("kind") == kind]
+        require(commands, f"doctor on {host.name} has no {finding} that advises {kind}: {json.dumps(found)}")
+        return commands[0]
+
+    return eventually(find)
+
+
+def join(lab: Lab, host: Machine) -> str:
+    token = token_in(lab[1].play("take-over-token", edit=lambda text: text.replace("db2", host.name), compared=False))
+    host.play("take-over-join", token, compared=False)
+    return token
+
+
+def process(host: Machine) -> str:
+    return host.run("systemctl show --value --property MainPID etcd")
+
+
+def has_kept_writing(lab: Lab) -> None:
+    lab.wait_until_whole()
+    print(f"the longest pause of the writer was {lab.writer.take_pause()[0]:.1f} s")
+
+
+def is_refused(lab: Lab, host: Machine, tls: ssl.SSLContext | None, port: int) -> None:
+    try:
+        with Client(host.address, tls, port=port) as client:
+            client.connection.request("GET", "/version")
+            status = client.connection.getresponse().status
+    except ERRORS:
+        return
+    require(status == 400 and not tls, f"port {port} of {host.name} admits a client with the old settings")
+
+
+def enrol_writer(lab: Lab, name: str = "writer") -> None:
+    """The writer changes to a certificate that a token has got, as an application's does."""
+    host = lab[3]
+    printed = host.run(f"etcd join {lab[1].token(f'--role client --name {name}')} --pki-dir /root/app")
+    require("https://10.0.0.5:2379" in printed and "http://" not in printed, f"the application gets: {printed}")
+    lab.become_client(*(host.path(f"/root/app/{file}") for file in ("ca.crt", f"clients/{name}.crt", f"clients/{name}.key")))
+    lab.is_whole(*lab.three())
+
+
+@chapter
+def ends_without_a_restart(lab: Lab, old_tls: ssl.SSLContext | None, way: str, name: str = "writer") -> None:
+    db1 = lab[1]
+    db1.fails(advised(db1, "transition", "finish-transition"), f"{WIRE} {way}")
+    enrol_writer(lab, name)
+    before = [process(host) for host in lab.three()]
+    finish = "finish --seen-within 2s"
+    eventually(db1.run, f"etcd cert transition {finish} --dry-run")
+    db1.play("transition-finish", edit=lambda text: text.replace("finish", finish))
+    is_closed(lab, old_tls)
+    require([process(host) for host in lab.three()] == before, "a member has restarted")
+    db1.run("etcd cert transition finish")
+    db1.fails("etcd cert transition abort", "finish` has run")
+
+
+def is_closed(lab: Lab, old_tls: ssl.SSLContext | None) -> None:
+    for host in lab.three():
+        for port in (2379, 2380):
+            is_refused(lab, host, old_tls, port)
+        # An application's new certificate is no member's either.
+        is_refused(lab, host, lab.tls, 2380)
+        host.fails("test -e /etc/etcd/pki/transition")
+    members = lab[2].run("etcdctl member list")
+    require("http://" not in members, f"the members are {members}")
+    lab.is_whole(*lab.three())
+    for host in lab.three():
+        eventually(host.run, "etcdctl doctor")
+        eventually(host.run, "test $(grep -c BEGIN /etc/etcd/pki/ca.crt) = 1")
+        host.run("ls /var/lib/etcd/backups/etcd-*.db && systemctl is-enabled etcd")
+
+
+@chapter
+def renews_two_months_later(lab: Lab) -> None:
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", WORK / "clock.so", SOURCE / "tests/it/support/clock.c"], check=True)
+    variables = {"LD_PRELOAD": "/usr/lib/clock.so", "CLOCK_OFFSET": "/etc/clock-offset"}
+    lines = "".join(f"Environment={name}={value}\n" for name, value in variables.items())
+    for host in lab.three():
+        copy(host.path("/usr/lib"), WORK / "clock.so")
+        host.write("/etc/clock-offset", "0")
+        for unit in ("etcd", "etcd-issuer"):
+            host.write(f"/etc/systemd/system/{unit}.service.d/clock.conf", f"[Service]\n{lines}")
+        host.run("chmod 644 /usr/lib/clock.so /etc/clock-offset && systemctl daemon-reload && systemctl restart etcd")
+        host.variables |= variables
+    lab.ends_well(*lab.three())
+    before = {host: host.certificates() for host in lab.three()}
+    for host in lab.three():
+        host.write("/etc/clock-offset", str(61 * 86400))
+
+    def has_renewed(host: Machine) -> None:
+        require(not set(host.certificates()) & set(before[host]), f"{host.name} has not renewed all its certificates")
+        host.run("etcdctl endpoint health --cluster")
+
+    for host in lab.three():
+        eventually(has_renewed, host)
+
+
+@chapter
+def refuses_mistakes(lab: Lab) -> None:
+    db1, db2, db3 = lab.three()
+    db2.fails("etcd init", "db1 has been taken over already")
+    db2.fails(f"etcd join {db1.token('--role member --name db3')}", 'this machine is the member "db2"')
+    db2.fails(f"etcd join {db1.token('--role member --name db2')} --address 127.0.0.1", "leave out --address")
+    db1.fails("etcd cert transition finish --accept-loss access", "db2 has not been taken over")
+    db1.fails("etcd cert rotate-ca start", "transition")
+    db3.end("etcd")
+    db2.fails(f"etcd join {db1.token('--role member --name db2')}", "db3 is down")
+    for host in (db2, db3):
+        host.finds_nothing("/etc/etcd/pki /etc/etcd/pki-issuer -type f")
+    start_by_hand(db3, "etcd")
+    lab.wait_until_whole()
+
+
+@chapter
+def goes_back(lab: Lab) -> None:
+    db1, db2, db3 = lab.three()
+    for host in (db2, db3):
+        join(lab, host)
+    command = db3.run("etcd cert transition abort").splitlines()[-1].strip()
+    db3.spawn("etcd", command.replace("&& ", "&& exec "))
+    lab.wait_until_whole()
+    db2.run("etcd cert transition abort && systemctl is-enabled etcd3 && ! systemctl is-enabled etcd")
+    db1.play("transition-abort")
+    db1.run("systemctl is-enabled etcd2 && systemctl cat etcd | grep DAEMON_ARGS && etcdctl get first | grep day")
+    for host in lab.three():
+        host.finds_nothing("/etc/etcd /etc/systemd/system -name '*transition*' -not -path '*/replaced-*'")
+        host.fails("systemctl is-active etcd-issuer")
+    has_kept_writing(lab)
+
+
+@chapter
+def survives_a_power_loss_between_two_units(lab: Lab) -> None:
+    """The machine dies while some of the member's files are old and some are new."""
+    db1, db2 = lab[1], lab[2]
+    token = db1.token("--role member --name db2 --can-issue")
+    script = db2.path("/usr/lib/etcd/prepare-timers")
+    text = script.read_text()
+    script.write_text("#!/bin/sh\ntouch /root/halfway\nexec sleep 600\n")
+    db2.spawn("join", f"etcd join {token}")
+    eventually(db2.run, "test -e halfway")
+    db2.kill()
+    script.write_text(text)
+    power_on(db2)
+    db2.run("systemctl start etcd etcd3 && ! systemctl is-active etcd && ! systemctl is-active etcd3")
+    db2.run(f"etcd join {token}")
+    before = process(db2)
+    db2.run(f"etcd join {token}")
+    require(process(db2) == before, "a repeated join has restarted the member")
+    db2.run("systemctl start etcd3 && ! systemctl is-active etcd3 && test $(systemctl show -p Nice --value etcd) = 3")
+
+
+@chapter
+def keeps_old_clients_and_repairs_itself(lab: Lab) -> None:
+    db1, db2, db3 = lab.three()
+    db2.run("etcdctl --endpoints http://10.0.0.7:2379 get first")
+    eventually(db3.run, "grep 10.0.0.6 /etc/etcd/pki/transition/old-clients.json")
+    db3.run("systemctl stop etcd && rm -r /opt/etcd/data/member && etcd rejoin")
+    findings(db1)
+    seen = {client["address"] for client in json.loads(db1.run("etcd cert transition status -w json"))["old_clients"]}
+    require(seen == {WIRE, db2.address}, f"the old clients are {seen}")
+    lab.wait_until_whole()
+
+
+def secure_plaintext(lab: Lab) -> None:
+    plaintext_cluster_of_three_kinds(lab)
+    db1, _, db3 = lab.three()
+    before = identities(lab)
+    lab.writer.take_pause()
+    db1.run(advised(db1, "plaintext", "take-over"))
+    refuses_mistakes(lab)
+    goes_back(lab)
+    db1.play("take-over")
+    survives_a_power_loss_between_two_units(lab)
+    token = join(lab, db3)
+    has_kept_writing(lab)
+    require(identities(lab) == before, "an ID has changed")
+    for host in lab.three():
+        host.run(f"etcd config show | grep -E '^{OWN_SETTING} +200 '")
+    keeps_old_clients_and_repairs_itself(lab)
+    with Client(db1.address) as connected:
+        connected.put("open")
+        db3.play("transition-status")
+        require(advised(db3, "transition", "show-transition") == "etcd cert transition status", "doctor advises otherwise")
+    ends_without_a_restart(lab, None, "in plaintext")
+    states = state_of(*lab.three())
+    db1.run("etcd init --now")
+    db3.run(f"etcd join {token} --now")
+    is_as_before(states)
+    renews_two_months_later(lab)
+
+
+def issue_old_certificate(name: str, end: float) -> None:
+    """One certificate for all members and both ports, as cfssl's examples have it."""
+    (CLIENT / "ca.cnf").write_text(OPENSSL_CA)
+    hosts = f"IP:10.0.0.5,IP:10.0.0.6,IP:10.0.0.7,DNS:{LOAD_BALANCER},DNS:*.db.example.org"
+    until = time.strftime("%Y%m%d%H%M%SZ", time.gmtime(end))
+    OUTSIDE.run(f"""cd {CLIENT} && touch index && openssl rand -hex 8 >serial &&
+        openssl req -new -newkey rsa:2048 -nodes -subj /CN={name} -keyout member.key -out member.csr -addext 'subjectAltName={hosts}' &&
+        openssl ca -batch -notext -config ca.cnf -cert ca.crt -keyfile ca.key -in member.csr -out member.crt \
+        -startdate 20200101000000Z -enddate {until}""")
+
+
+def give_old_certificate(host: Machine) -> None:
+    """The members' settings name the files of the writer, whose own copies stay on the workstation."""
+    for ending in ("crt", "key"):
+        host.write(f"/etc/etcd/ssl/writer.{ending}", (CLIENT / f"member.{ending}").read_text())
+
+
+@chapter
+def centos_cluster_with_own_ca(lab: Lab) -> None:
+    lab.layers = [LAYERS / "guest"]
+    make_old_certificates()
+    lab.load_certificate()
+    use_old_gateway(lab)
+    hosts = [new_centos_host(lab, number) for number in (1, 2, 3)]
+    eventually(hosts[0].ask, "put first day")
+    issue_old_certificate("etcd", time.time() + 2 * 86400)
+    for host in hosts:
+        give_old_certificate(host)
+        host.append("/etc/etcd/etcd.conf", "ETCD_CLIENT_CERT_AUTH=true", "ETCD_LISTEN_METRICS_URLS=http://0.0.0.0:2381")
+        host.play("yum-replace", compared=False)
+    lab.write_to(*hosts)
+    lab.is_whole(*hosts)
+
+
+def enable_authentication(lab: Lab) -> None:
+    for command in ("user add root:secret", "user grant-role root root", "user add etcd --no-password", "user grant-role etcd root"):
+        lab[1].ask(command)
+    lab[1].ask("auth enable")
+    lab.is_whole(*lab.three())
+
+
+def serves_name(lab: Lab, name: str) -> None:
+    for host in lab.three():
+        try:
+            Client(host.address, lab.tls, name).connection.close()
+        except ERRORS as error:
+            raise Failure(f"{host.name} is not valid for {name}: {error!r}") from error
+
+
+@chapter
+def refuses_unfit_cas(host: Machine) -> None:
+    """Another certificate for the CA's key stands in for a CA with that limit."""
+    limited = "openssl req -x509 -key ca.key -subj /CN=ca -days 9 -addext basicConstraints=critical,CA:true,pathlen:0"
+    host.write("/root/limited.crt", OUTSIDE.run(f"cd {CLIENT} && {limited} 2>/dev/null"))
+    host.fails("etcd init --old-ca-key /root/ca-key.pem --old-ca limited.crt", "Without --old-ca-key")
+    host.fails("etcd init --old-ca-key /etc/etcd/ssl/writer.key", "has not signed")
+    host.finds_nothing("/etc/etcd/pki /etc/etcd/pki-issuer -type f")
+
+
+def secure_own_ca(lab: Lab) -> None:
+    """With the old CA's key and authentication, and under kube-apiserver if there is one."""
+    centos_cluster_with_own_ca(lab)
+    db1, db2, db3 = lab.three()
+    enable_authentication(lab)
+    controller = Controller() if os.environ.get("KUBERNETES_DIR") else None
+    if controller:
+        start_api_server(lab.three())
+        eventually(controller.create)
+        controller.start()
+    else:
+        print("LEFT OUT: kube-apiserver, which `.ci/run release transition` adds")
+    before, old_tls = identities(lab), lab.tls
+    db1.write("/root/ca-key.pem", (CLIENT / "ca.key").read_text())
+    require(advised(db1, "certificate", "take-over", f"{OLD_CA} --endpoints https://10.0.0.5:2379"), "no command")
+    refuses_unfit_cas(db1)
+    lab.writer.take_pause()
+    db1.play("take-over-with-key")
+    for host in (db2, db3):
+        join(lab, host)
+    has_kept_writing(lab)
+    db1.finds_nothing("/etc/etcd/pki /etc/etcd/pki-issuer -type f -exec cmp -s /root/ca-key.pem {} ';' -print")
+    for name in (LOAD_BALANCER, "any.db.example.org"):
+        serves_name(lab, name)
+    OUTSIDE.run("curl --silent --fail --noproxy '*' http://10.0.0.6:2381/health")
+    # The old CA must not vouch for new clients.
+    db1.fails(f"openssl verify -purpose sslclient -CAfile /etc/etcd/ssl/ca.crt -untrusted {ADMIN} {ADMIN}")
+    if controller:
+        controller.has_lost_nothing(lab.three())
+        print(f"the longest pause of the API server's writes was {controller.longest_pause:.1f} s")
+        subprocess.run(["pkill", "--signal", "KILL", "kube-apiserver"], check=True)
+    old_ca = (CLIENT / "ca.crt").read_text()
+    ends_without_a_restart(lab, old_tls, 'with the old certificate "etcd"', "etcd")
+    CLIENT_FILES[0].write_text(old_ca)
+    lab.load_certificate()
+    serves_name(lab, LOAD_BALANCER)
+    require(identities(lab) == before, "an ID has changed")
+    lab.ends_well(*lab.three())
+
+
+def debian_cluster_with_own_ca(lab: Lab) -> None:
+    make_old_certificates()
+    lab.load_certificate()
+    for number in (1, 2, 3):
+        settings = old_settings(lab.new_host(number, LAYERS / "guest"), "TRUSTED_CA")
+        new_debian_host(lab, number, [*settings, "ETCD_CLIENT_CERT_AUTH=true", "ETCD_PEER_CERT_ALLOWED_CN=etcd"])
+    eventually(lab[1].ask, "put first day")
+    for host in lab.three():
+        replace_debians_etcd(host)
+    lab.write_to(*lab.three())
+    lab.is_whole(*lab.three())
+    enable_authentication(lab)
+
+
+def secure_without_key(lab: Lab) -> None:
+    debian_cluster_with_own_ca(lab)
+    old_tls = lab.tls
+    lab.writer.take_pause()
+    lab[1].run("etcd init --name db1 --address 10.0.0.5 --now")
+    for number in (2, 3):
+        join(lab, lab[number])
+    has_kept_writing(lab)
+    ends_without_a_restart(lab, old_tls, 'with the old certificate "etcd"', "etcd")
+    lab.ends_well(*lab.three())
+
+
+def secure_after_expiry(lab: Lab) -> None:
+    """Only the members' certificates have expired, so the writer returns by itself."""
+    debian_cluster_with_own_ca(lab)
+    db1, db2, db3 = lab.three()
+    before, old_tls = identities(lab), lab.tls
+    issue_old_certificate("etcd", time.time() - 3600)
+    for host in lab.three():
+        give_old_certificate(host)
+        host.run("systemctl restart --no-block etcd")
+    db1.write("/root/ca-key.pem", (CLIENT / "ca.key").read_text())
+    require(advised(db1, "certificate", "take-over") == "etcd init", "doctor advises another command")
+    printed = db1.play("take-over-with-key", compared=False)
+    require(re.search("votes once a majority", printed), f"`etcd init` prints: {printed}")
+    db2.fails("etcd init", "db1 has been taken over already")
+    db1.fails("etcd cert transition abort", "old certificates have expired")
+    for host in (db2, db3):
+        join(lab, host)
+    lab.is_whole(*lab.three())
+    ends_without_a_restart(lab, old_tls, 'with the old certificate "etcd"', "etcd")
+    require(identities(lab) == before, "an ID has changed")
+    renews_two_months_later(lab)
+
+
+@chapter
+def sole_member_under_the_tutorials_unit(lab: Lab) -> None:
+    """It runs as root on localhost, with its data in /default.etcd, and its unit has overwritten the package's."""
+    host = lab.new_host(4)
+    host.nspawn_options = [f"--bind-ro={BUILT / 'first'}:/srv/etcd"]
+    host.write("/usr/lib/systemd/system/etcd.service", OTHER_UNIT.format(flags=""))
+    power_on(host)
+    host.run("systemctl enable --now etcd && etcdctl put first day")
+    host.fails("etcd init", "reinstall")
+    host.run("dpkg --install /srv/etcd/*.deb && etcd init")
+    host.run("etcdctl --endpoints http://localhost:2379 get first | grep day")
+    host.fails("etcd cert transition finish", "in plaintext")
+    host.run("etcd cert transition finish --accept-loss access && etcdctl get first | grep day")
+    host.fails("etcdctl --endpoints http://localhost:2379 get first")
+    host.run(f"etcd init --address {host.address} --now && etcdctl get first | grep day")
+    eventually(host.run, "etcdctl doctor")
+    host.destroy()
+    del lab.machines[4]
+
+
+def secure_other_setups(lab: Lab) -> None:
+    """The package's unit runs peers with --peer-auto-tls, and serves TLS to clients that have no certificate."""
+    sole_member_under_the_tutorials_unit(lab)
+    make_old_certificates()
+    lab.tls = old_tls = ssl.create_default_context(cafile=CLIENT / "ca.crt")
+    hosts = lab.booted(1, 2, 3)
+    for host in hosts:
+        copy(host.path("/etc/etcd/ssl"), CLIENT)
+        settings = [line for line in old_settings(host, "CA") if not re.match("ETCD_(CA|PEER_[A-Z]+)_FILE", line)]
+        host.append("/etc/etcd/etcd.conf", *settings, "ETCD_PEER_AUTO_TLS=true")
+        host.run("chown -R etcd: /etc/etcd/ssl && chmod 600 /etc/etcd/ssl/*.key && systemctl enable --now --no-block etcd")
+    eventually(hosts[0].ask, "put first day")
+    lab.write_to(*hosts)
+    lab.is_whole(*hosts)
+    hosts[0].fails("etcd init", "--old-ca")
+    hosts[0].run("etcd init --old-ca /etc/etcd/ssl/ca.crt")
+    for host in hosts[1:]:
+        join(lab, host)
+    has_kept_writing(lab)
+    hosts[0].run("etcd cert transition abort --dry-run")
+    ends_without_a_restart(lab, old_tls, "without a certificate")
+    lab.ends_well(*hosts)
