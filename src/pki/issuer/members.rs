@@ -10,6 +10,7 @@ use super::records::{Membership, Record};
 use crate::certs::{Files, ISSUER_USER, Layout, Purpose};
 use etcd_base::types::etcd_error::EtcdError;
 use etcd_base::types::roles::JOIN;
+use etcd_base::types::transition::Transition;
 use etcd_base::types::url::Url;
 use etcd_config::Tls;
 use etcd_net::client::retry::{is_connection_failure, is_transient};
@@ -55,6 +56,7 @@ pub struct Cluster {
     endpoints: Vec<String>,
     root: PathBuf,
     client: Files,
+    layout: Layout,
 }
 
 impl Cluster {
@@ -64,6 +66,7 @@ impl Cluster {
             endpoints,
             root: layout.original_root(),
             client: layout.issuer_pair(Purpose::Client),
+            layout: layout.clone(),
         }
     }
 
@@ -101,7 +104,21 @@ impl Cluster {
 
     /// The same login at other endpoints.
     pub(super) fn at(&self, endpoints: Vec<String>) -> Self {
-        Self { endpoints, ..self.clone() }
+        Self { endpoints: self.for_certificates(endpoints), ..self.clone() }
+    }
+
+    /// Where certificates of these CAs are used. During a transition, members advertise their old URLs,
+    /// and would count a call there as one of an old client.
+    fn for_certificates(&self, urls: Vec<String>) -> Vec<String> {
+        let stage = Transition::of(&self.layout.trust_state().revoked);
+        if stage.is_none_or(|stage| stage == Transition::Closed) {
+            return urls;
+        }
+        urls.iter().filter_map(|url| Some(Url::parse(url).ok()?.with_tls().to_string())).collect()
+    }
+
+    pub(super) fn client_urls(&self, members: Vec<Member>) -> Vec<String> {
+        self.for_certificates(members.into_iter().flat_map(|member| member.client_ur_ls).collect())
     }
 
     /// Whether a member responds to clients within the timeout; it may just be starting.

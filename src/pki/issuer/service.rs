@@ -176,22 +176,9 @@ impl Service {
             response.compacts_near_quota = policy.get(Item::NearQuota) == Some("true");
             response.policy = policy.to_json();
         } else {
-            response.client_urls = self.client_urls(&from, members).await?;
+            response.client_urls = self.cluster.client_urls(members);
         }
         Ok(response)
-    }
-
-    /// Where a client uses its certificate. During a transition, members advertise their old URLs.
-    async fn client_urls(
-        &self,
-        from: &Caller,
-        members: Vec<Member>,
-    ) -> Result<Vec<String>, Status> {
-        let urls = members.into_iter().flat_map(|member| member.client_ur_ls);
-        if !self.with_signer(from, |signer, _| Ok(signer.open()?.is_in_transition()?)).await? {
-            return Ok(urls.collect());
-        }
-        Ok(urls.filter_map(|url| Some(Url::parse(&url).ok()?.with_tls().to_string())).collect())
     }
 
     /// Refuses another machine for the member `name` while that runs, as the cluster would later.
@@ -270,7 +257,7 @@ impl Service {
         let mut response = signed.await?;
         drop(permit);
         if is_client {
-            response.client_urls = self.client_urls(&from, self.cluster.listed().await).await?;
+            response.client_urls = self.cluster.client_urls(self.cluster.listed().await);
         }
         Ok(response)
     }

@@ -23,7 +23,7 @@ use etcd_cluster::startup::{peer_credentials, progress_at};
 use etcd_installation::CertTask;
 use etcd_net::transport::connect_tcp;
 use etcd_pki::certs::{
-    CertificateInfo, Key, KeyType, OldCa, Pki, Purpose, RevocationList, ServerNames, Step,
+    CertificateInfo, Key, KeyType, OldCa, Pki, Present, Purpose, RevocationList, ServerNames, Step,
     certificates_in, own_names,
 };
 use etcd_pki::issuer::{IssuerAddress, PORT, Token};
@@ -147,7 +147,7 @@ impl Takeover<'_> {
         let files =
             [&tls.cert_file, &tls.client_cert_file].into_iter().flatten().filter(|_| !tls.auto);
         let old = files.filter_map(|file| certificates_in(file).into_iter().next());
-        let old = old.flat_map(|info| info.hosts).filter(|host| !self.others.has_host(host));
+        let old = old.flat_map(|info| info.hosts).filter(|host| !self.is_of_another(host));
         let sources =
             self.others.urls().filter(|_| purpose == Purpose::Peer).filter_map(source_address);
         let mut hosts = own_names();
@@ -156,6 +156,14 @@ impl Takeover<'_> {
         let mut seen = std::collections::HashSet::new();
         hosts.retain(|host| seen.insert(host.clone()));
         Ok(hosts)
+    }
+
+    fn is_of_another(&self, host: &str) -> bool {
+        let listed = self.voters.iter().flat_map(|it| &it.members);
+        let others = listed.filter(|it| it.id != self.old.identity.member.0);
+        let mut urls =
+            others.flat_map(|it| parse(&it.client_urls)).chain(self.others.urls().cloned());
+        urls.any(|url| !url.is_local() && url.host() == host)
     }
 
     /// The wildcards of the old server certificate. No token grants those, so they become shared names.
@@ -275,11 +283,10 @@ impl Takeover<'_> {
             self.args,
             self.context,
         )?;
-        if let Some(name) = enrolment
-            .lost_names(&hosts[0].1)
-            .iter()
-            .find(|name| self.old.served().first().is_some_and(|old| old.is_for(name)))
-        {
+        let chain = enrolment.enrolled.certificates.first().map_or("", String::as_str);
+        let new = Present::from_pem(chain, None).certificate.unwrap_or_default();
+        let old = self.old.served().into_iter().next().unwrap_or_default();
+        if let Some(name) = hosts[0].1.iter().find(|name| old.is_for(name) && !new.is_for(name)) {
             return Err(CommandError::NeedsToken(format!(
                 "the token does not allow the name {name} of the member's present certificate, so the \
                  member was not changed; create a token without --san"

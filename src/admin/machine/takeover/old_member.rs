@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::cert::commands::init::named_host;
 use crate::error::CommandError;
 use crate::machine::systemctl;
 use crate::machine::voters::Voters;
@@ -138,10 +137,6 @@ impl Others {
 
     pub(super) fn urls(&self) -> impl Iterator<Item = &Url> {
         self.0.iter().flat_map(|(_, urls)| urls)
-    }
-
-    pub(super) fn has_host(&self, host: &str) -> bool {
-        self.urls().filter(|url| !url.is_local()).filter_map(named_host).any(|it| it == host)
     }
 }
 
