@@ -100,6 +100,12 @@ pub(crate) struct Change {
     seen: i64,
     /// The bytes that the write adds to a quota; negative if it frees some.
     growth: i64,
+    /// The revision that had created the key which is restored or deleted.
+    created: i64,
+    /// The revision that had written the value which is restored or deleted. Only changes that agree
+    /// in this share a transaction: Kubernetes writes one key per revision, and its watchers resume
+    /// after a revision of which they have seen one key.
+    written: i64,
     /// Whether it is written before all others.
     is_first: bool,
     /// Whether the write would overwrite something that is not part of what is undone, or put the key
@@ -112,7 +118,10 @@ pub(crate) struct Change {
 impl Change {
     fn new(key: Bytes, before: Option<KeyValue>, current: Option<&KeyValue>) -> Self {
         let size = |pair: Option<&KeyValue>| pair.map_or(0, |pair| key.len() + pair.value.len());
+        let subject = before.as_ref().or(current);
         Self {
+            created: subject.map_or(0, |pair| pair.create_revision),
+            written: subject.map_or(0, |pair| pair.mod_revision),
             growth: size(before.as_ref()) as i64 - size(current) as i64,
             wanted: before.map(|before| (before.value, before.lease)),
             seen: current.map_or(0, |pair| pair.mod_revision),
@@ -197,6 +206,10 @@ pub(crate) async fn plan(
     let mistake = repetition::undone_by(undo, &last, newest).await?;
     let undone_by = mistake.as_ref().map(|_| last.number);
     let mut plan = diff::plan(undo, mistake.unwrap_or(last).into_earlier(newest)).await?;
+    // A transaction that also wrote keys is reverted at once, as far as the server's limits allow.
+    if plan.changes.iter().any(|change| change.action() != Action::Recreate) {
+        plan.changes.iter_mut().for_each(|change| change.written = 0);
+    }
     // After an interruption, a key that is back shows that the deletions were those of an undo.
     if plan.changes.iter().any(|change| change.action() == Action::Delete) {
         let recreated = plan.changes.iter_mut().filter(|one| one.action() == Action::Recreate);

@@ -21,15 +21,13 @@ const WHAT: &str = "write the keys";
 
 /// Writes the changes. Even after an error, `applied` covers every transaction but the last, whose
 /// outcome may be unknown.
-///
-/// Changes that free space go first, so no quota is exceeded on the way to a result that fits it.
 pub(crate) async fn apply(
     undo: &Undo,
     mut changes: Vec<Change>,
     applied: &mut Applied,
     mut progress: impl FnMut(usize),
 ) -> Result<(), UndoError> {
-    changes.sort_by_key(|change| (!change.is_first, change.growth));
+    changes.sort_by_key(turn);
     let queue = changes.into();
     let mut writer = Writer { undo, queue, max_ops: MAX_OPS, max_bytes: MAX_BYTES, applied };
     while !writer.queue.is_empty() {
@@ -40,6 +38,12 @@ pub(crate) async fn apply(
         progress(writer.applied.changed);
     }
     Ok(())
+}
+
+/// Changes that free space go first, so no quota is exceeded on the way to a result that fits it. Then
+/// the oldest key goes first, because a garbage collector deletes an object that lacks its owner.
+fn turn(change: &Change) -> impl Ord + use<> {
+    (!change.is_first, change.growth >= 0, change.created, change.written)
 }
 
 struct Writer<'a> {
@@ -53,9 +57,10 @@ struct Writer<'a> {
 impl Writer<'_> {
     fn next_batch(&mut self) -> Vec<Change> {
         let mut bytes = 0;
+        let written = self.queue.front().map(|change| change.written);
         let fits = |change: &&Change| {
             bytes += size(change);
-            bytes <= self.max_bytes
+            bytes <= self.max_bytes && Some(change.written) == written
         };
         let count = self.queue.iter().take(self.max_ops).take_while(fits).count().max(1);
         self.queue.drain(..count).collect()
@@ -85,9 +90,9 @@ impl Writer<'_> {
         } else if Phrase::PrefixQuota.is_in(status.message())
             && batch.iter().any(|change| change.is_first)
         {
-            // There is no room for that key yet, so it takes its turn by size.
+            // There is no room for that key yet, so it takes its usual turn.
             self.queue.extend(batch.into_iter().map(|one| Change { is_first: false, ..one }));
-            self.queue.make_contiguous().sort_by_key(|change| change.growth);
+            self.queue.make_contiguous().sort_by_key(turn);
             return Ok(Vec::new());
         } else if says(EtcdError::LeaseNotFound) {
             return self.without_ended_leases(batch).await?.ok_or_else(|| failed(WHAT)(status));

@@ -224,6 +224,24 @@ fn a_prefix_goes_back_to_a_revision_except_for_conflicts() {
 }
 
 #[test]
+fn keys_of_separate_revisions_return_in_separate_revisions_and_the_oldest_first() {
+    let (_server, tool) = ours();
+    for line in ["put /p/owner large", "put /p/child v", "put /p/owner larger"] {
+        tool.ok(line);
+    }
+    let target = tool.txn(&["put /p/a v", "put /p/b v"]);
+    for flags in [String::new(), format!(" --to-revision={target}")] {
+        let deletion = tool.txn(&["del /p/ --prefix"]);
+        tool.ok(&format!("undo /p/ --yes{flags}"));
+        let revisions = ["owner", "child", "a", "b"].map(|key| {
+            tool.json(&format!("get /p/{key}"))["kvs"][0]["mod_revision"].as_i64().unwrap()
+                - deletion
+        });
+        assert_eq!(revisions, [1, 2, 3, 3], "{flags}");
+    }
+}
+
+#[test]
 fn transactions_stay_within_the_limits_of_the_server() {
     undo_within_limits(&Kind::Ours);
 }
