@@ -18,6 +18,7 @@ use crate::machine::other_member::Setup;
 use crate::machine::takeover;
 use crate::report::Report;
 use crate::user_certificate::Login;
+use etcd_base::args::password::trimmed_token;
 use etcd_base::args::{Flag, Spec, flags};
 use etcd_base::files::Resolved;
 use etcd_base::types::url::Url;
@@ -26,7 +27,7 @@ use etcd_command::guard::{ACCEPT_LOSS, DRY_RUN, Harm, Plan, YES};
 use etcd_config::MemberFile;
 use etcd_installation::{Advice, CertTask};
 use etcd_pki::certs::{Layout, Purpose, Step, check_name};
-use etcd_pki::issuer::{Role, Token};
+use etcd_pki::issuer::{Role, Token, TokenError};
 
 flags! { pub(crate) FLAGS + [ADDRESS, NOW, SAN, KEY_TYPE, CONFIG_FILE, DRY_RUN, YES, ACCEPT_LOSS];
     TOKEN_FILE: String = "token-file",
@@ -175,8 +176,8 @@ pub(super) fn token(args: &Args) -> Result<Option<Token>, CommandError> {
     let text = match (args.arguments().as_slice(), args.get(&TOKEN_FILE)) {
         ([], None) => return Ok(None),
         ([word], None) if word != "-" => Ok(word.clone()),
-        ([_], None) | ([], Some("-")) => first_line(io::stdin()),
-        ([], Some(path)) => Resolved::open(path.as_ref()).and_then(first_line),
+        ([_], None) | ([], Some("-")) => read_token(io::stdin()),
+        ([], Some(path)) => Resolved::open(path.as_ref()).and_then(read_token),
         _ => return Err(CommandError::Usage("give one token, or --token-file".to_owned())),
     };
     // The message leaves out the path, which may be the token itself.
@@ -197,12 +198,20 @@ pub(super) fn token(args: &Args) -> Result<Option<Token>, CommandError> {
     Ok(Some(token))
 }
 
-/// The first line that is not blank, without a byte order mark.
-fn first_line(source: impl Read) -> io::Result<String> {
+/// Reads from the first line that is not blank, until the token is whole or a blank line follows.
+fn read_token(source: impl Read) -> io::Result<String> {
     const MAX_BYTES: u64 = 64 << 10;
-    let lines = BufReader::new(source.take(MAX_BYTES)).lines();
-    let mut lines = lines.map(|line| Ok(line?.trim_start_matches('\u{feff}').trim().to_owned()));
-    lines.find(|line| !line.as_ref().is_ok_and(String::is_empty)).unwrap_or(Ok(String::new()))
+    let mut text = String::new();
+    for line in BufReader::new(source.take(MAX_BYTES)).lines() {
+        let line = line?;
+        let line = trimmed_token(&line);
+        text.push_str(line);
+        if !text.is_empty() && (line.is_empty() || Token::parse(&text) != Err(TokenError::Damaged))
+        {
+            break;
+        }
+    }
+    Ok(text)
 }
 
 fn join_as_client(token: &Token, args: &Args, context: &Context) -> Result<Report, CommandError> {

@@ -134,7 +134,7 @@ fn token_file(dir: &Path, name: &str) -> PathBuf {
 impl Manifest {
     fn of(args: &Args, context: &Context) -> Result<Self, CommandError> {
         let mut members: Vec<(String, String)> = Vec::new();
-        for word in &args.rest {
+        for word in args.rest.iter().flat_map(|word| word.split_terminator(',')) {
             let member = parse_member(word)?;
             if members.iter().any(|(name, address)| *name == member.0 || *address == member.1) {
                 return Err(CommandError::Usage(format!(

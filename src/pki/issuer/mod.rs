@@ -48,7 +48,7 @@ pub use reports::{MAX_OLD_CLIENTS, Reports};
 pub use revocation::{AllIssuers, Target};
 pub use roll_call::RollCall;
 pub use server::{Issuer, IssuerOptions};
-pub use token::Token;
+pub use token::{Token, TokenError};
 
 pub use crate::certs::ISSUER_NAME;
 pub use etcd_proto::enrol::{Member, Trust};

@@ -89,8 +89,9 @@ impl Token {
         format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
     }
 
+    /// Ignores white space, which mail programs and terminals put into a long line.
     pub fn parse(text: &str) -> Result<Self, TokenError> {
-        let text = text.trim();
+        let text: String = text.split_whitespace().collect();
         let body = text.strip_prefix(PREFIX).ok_or(TokenError::Prefix)?;
         if body.len() > MAX_LENGTH {
             return Err(TokenError::Damaged);
@@ -157,6 +158,7 @@ mod tests {
     fn a_token_is_read_as_it_was_written_and_hides_its_secret() {
         let text = token().to_text();
         assert_eq!(Token::parse(&format!(" {text}\n")), Ok(token()));
+        assert_eq!(Token::parse(&format!("{}\r\n  {}", &text[..40], &text[40..])), Ok(token()));
         assert_eq!(format!("{:?}", token()), "Token { id: \"0011223344556677\", name: \"db2\" }");
     }
 

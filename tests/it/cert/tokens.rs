@@ -96,7 +96,8 @@ fn a_token_comes_from_a_file_or_from_standard_input() {
     let issuer = serve(&certs, &[]);
     let text = token(&certs, &issuer, "client", "app", &["--uses=2"]);
     let file = certs.path("token");
-    fs::write(&file, format!("\u{feff}\r\n {text}\r\n")).unwrap();
+    let (start, end) = text.split_at(72);
+    fs::write(&file, format!("\u{feff}\r\n {start}\r\n {end}\r\nRegards\r\n")).unwrap();
     CertDir::new().run(&["join", "--token-file", file.to_str().unwrap()]).good();
     let mut piped = Kind::Ours.command("etcd");
     piped.args(["cert", "join", "-", "--pki-dir"]).arg(certs.home.path("app"));

@@ -38,7 +38,9 @@ impl Workstation {
             let at = |port| SocketAddr::from((host, port));
             machine.at = (at(machine.at.0.port()), at(machine.at.1.port()));
             machine.issuer_at = at(port);
-            line = format!("{line} {}={host}", machine.name);
+            // As in --initial-cluster, a comma may separate the members.
+            let separator = if number == 121 { ',' } else { ' ' };
+            line = format!("{line}{separator}{}={host}", machine.name);
         }
         let home = Home::new();
         home.ok(&line);
