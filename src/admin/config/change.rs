@@ -107,6 +107,10 @@ fn apply(changes: &[Change<'_>], args: &Args, context: &Context) -> Result<Repor
 
 /// These are no errors, because scripts change one setting, file or drop-in after the other.
 fn warn_of_problems(on: &Installation, report: &mut Report) {
+    let limit = on.load().ok().and_then(|loaded| loaded.config.member.memory_limit);
+    if let Some(warning) = limit.and_then(etcd_base::memory::setting_warning) {
+        report.warn(warning);
+    }
     if on.can_find_denial() {
         Problems::of(on).errors.into_iter().for_each(|error| report.warn(error));
     }

@@ -95,6 +95,12 @@ fn config_check_and_set_foresee_a_directory_in_the_private_tmp() {
 }
 
 #[test]
+fn config_set_warns_of_a_memory_limit_without_a_unit() {
+    let (host, _) = installed("");
+    host.etcd(&["config", "set", "memory-limit=2048"], &[]).assert(0, &["write it with a unit"]);
+}
+
+#[test]
 fn plaintext_under_the_unit_names_the_variable_that_allows_it() {
     let old = "ETCD_LISTEN_CLIENT_URLS=http://localhost:2379\nETCD_ADVERTISE_CLIENT_URLS=http://localhost:2379\n";
     let (host, _) = installed(old);
