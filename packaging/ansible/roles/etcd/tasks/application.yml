@@ -25,7 +25,7 @@
             quiet: true
 
         - name: Admit the application
-          ansible.builtin.import_tasks: admit.yml
+          ansible.builtin.include_tasks: admit.yml
           vars:
             _etcd_command: "{{ ['join'] + _etcd_flags }}"
             _etcd_token_flags: [--role=client, "--name={{ etcd_application.name }}"]
