@@ -54,7 +54,7 @@ mod tests {
     fn the_variables_give_the_same_configuration_as_the_flags() {
         let flags = "--name=a --grpc-keepalive-interval=90m --log-outputs=stderr,stdout --debug \
              --experimental-initial-corrupt-check --feature-gates=LeaseCheckpoint=true \
-             --experimental-compaction-batch-limit=7 --cors=https://a,https://b --enable-v2=false";
+             --experimental-compaction-batch-limit=7 --cors=https://a:1,https://b:2 --enable-v2=false";
         let flags = Vec::from_iter(flags.split_whitespace().map(Into::into));
         let given = Launch::new(&flags, []).given().into_iter().map(|it| (it.variable, it.value));
         assert_eq!(load(&[], given).unwrap().config, load(&flags, []).unwrap().config);

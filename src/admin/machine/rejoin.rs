@@ -1,6 +1,7 @@
 //! `etcd rejoin`: repairs this machine's member.
 
 use super::join::{FLAGS, refuse_other_member, token};
+use super::takeover::saved;
 use crate::args::Args;
 use crate::cert::context::{self, Context};
 use crate::error::CommandError;
@@ -63,6 +64,9 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         }
         None if args.get(&CONFIG_FILE).is_none() => drop(context::readable_layout(args)?),
         _ => {}
+    }
+    if context::is_default_dir(&context::layout(args)?) && saved::takeover_blocker().is_some() {
+        return Err(saved::interrupted());
     }
     if token.is_some() {
         refuse_other_member(token.as_ref(), args, context)?;

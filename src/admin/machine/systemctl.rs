@@ -93,6 +93,10 @@ pub(crate) fn started_at() -> Option<SystemTime> {
     SystemTime::now().checked_sub(now.checked_sub(started)?).filter(|_| is_active())
 }
 
+pub(crate) fn masked() -> CommandError {
+    CommandError::Failed("etcd.service is masked; run `systemctl unmask etcd`".to_owned())
+}
+
 pub(crate) fn stop() -> Result<(), CommandError> {
     run("systemctl", &["stop", "etcd.service"]).map(drop)
 }

@@ -23,8 +23,8 @@ pub use names::{full_name, host_name, own_names};
 pub(crate) use pki::renewal_marks;
 pub use pki::{
     ADMIN, Action, CaFile, Files, INSECURE, IssuedRecord, Layout, Lifetimes, MachineId, Phase, Pki,
-    RevokedName, ServerNames, Side, Step, Trusted, check_name, make_dir, no_ca, separate_cas,
-    set_cas_aside, sibling,
+    RevokedName, ServerNames, Side, Step, Trusted, check_name, delete_cas, make_dir, no_ca,
+    separate_cas, set_cas_aside, sibling,
 };
 pub use pki::{OldCa, PublicTrust, RootFit, RootKey, SavedTrust, Vouched};
 pub use request::Request;

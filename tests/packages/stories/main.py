@@ -11,7 +11,14 @@ from life import live_on_three_hosts, live_with_one_issuer
 from role import run_the_role
 from role_migration import migrate_by_role
 from rollout import roll_out
-from transition import secure_after_expiry, secure_other_setups, secure_own_ca, secure_plaintext, secure_without_key
+from transition import (
+    secure_after_expiry,
+    secure_other_setups,
+    secure_own_ca,
+    secure_plaintext,
+    secure_twice,
+    secure_without_key,
+)
 from trust import trust_new_cluster, trust_upgraded_cluster
 from tutorial import follow_the_tutorial
 from unattended import set_up_unattended
@@ -34,6 +41,7 @@ STORIES = {
     "secure_own_ca": secure_own_ca,
     "secure_without_key": secure_without_key,
     "secure_other_setups": secure_other_setups,
+    "secure_twice": secure_twice,
     "secure_expired": secure_after_expiry,
 }
 

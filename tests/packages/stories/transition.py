@@ -144,7 +144,9 @@ def enrol_writer(lab: Lab, name: str = "writer") -> None:
     host = lab[3]
     printed = host.run(f"etcd join {lab[1].token(f'--role client --name {name}')} --pki-dir /root/app")
     require("https://10.0.0.5:2379" in printed and "http://" not in printed, f"the application gets: {printed}")
-    lab.become_client(*(host.path(f"/root/app/{file}") for file in ("ca.crt", f"clients/{name}.crt", f"clients/{name}.key")))
+    lab.become_client(
+        *(host.path(f"/root/app/{file}") for file in ("ca.crt", f"clients/{name}.crt", f"clients/{name}.key"))
+    )
     lab.is_whole(*lab.three())
 
 
@@ -225,6 +227,7 @@ def goes_back(lab: Lab) -> None:
     db1, db2, db3 = lab.three()
     for host in (db2, db3):
         join(lab, host)
+    db1.fails("etcd cert transition abort", "use these CAs: db2, db3")
     command = db3.run("etcd cert transition abort").splitlines()[-1].strip()
     db3.spawn("etcd", command.replace("&& ", "&& exec "))
     lab.wait_until_whole()
@@ -232,7 +235,7 @@ def goes_back(lab: Lab) -> None:
     db1.play("transition-abort")
     db1.run("systemctl is-enabled etcd2 && systemctl cat etcd | grep DAEMON_ARGS && etcdctl get first | grep day")
     for host in lab.three():
-        host.finds_nothing("/etc/etcd /etc/systemd/system -name '*transition*' -not -path '*/replaced-*'")
+        host.finds_nothing("/etc/etcd /etc/systemd/system -name '*transition*' -o -name '*.key'")
         host.fails("systemctl is-active etcd-issuer")
     has_kept_writing(lab)
 
@@ -250,7 +253,10 @@ def survives_a_power_loss_between_two_units(lab: Lab) -> None:
     db2.kill()
     script.write_text(text)
     power_on(db2)
-    db2.run("systemctl start etcd etcd3 && ! systemctl is-active etcd && ! systemctl is-active etcd3")
+    db2.run("! systemctl start etcd && systemctl start etcd3 && ! systemctl is-active etcd3")
+    require("join-unfinished" in findings(db2), f"doctor finds {findings(db2)}")
+    for command in ("etcd rejoin", "etcd cert transition status"):
+        db2.fails(command, "repeat that command")
     db2.run(f"etcd join {token}")
     before = process(db2)
     db2.run(f"etcd join {token}")
@@ -280,6 +286,8 @@ def secure_plaintext(lab: Lab) -> None:
     goes_back(lab)
     db1.play("take-over")
     survives_a_power_loss_between_two_units(lab)
+    difference = findings(db1).get("settings-differ")
+    require(not difference, f"doctor objects to a difference that the transition causes: {difference}")
     token = join(lab, db3)
     has_kept_writing(lab)
     require(identities(lab) == before, "an ID has changed")
@@ -289,7 +297,9 @@ def secure_plaintext(lab: Lab) -> None:
     with Client(db1.address) as connected:
         connected.put("open")
         db3.play("transition-status")
-        require(advised(db3, "transition", "show-transition") == "etcd cert transition status", "doctor advises otherwise")
+        require(
+            advised(db3, "transition", "show-transition") == "etcd cert transition status", "doctor advises otherwise"
+        )
     ends_without_a_restart(lab, None, "in plaintext")
     states = state_of(*lab.three())
     db1.run("etcd init --now")
@@ -333,7 +343,12 @@ def centos_cluster_with_own_ca(lab: Lab) -> None:
 
 
 def enable_authentication(lab: Lab) -> None:
-    for command in ("user add root:secret", "user grant-role root root", "user add etcd --no-password", "user grant-role etcd root"):
+    for command in (
+        "user add root:secret",
+        "user grant-role root root",
+        "user add etcd --no-password",
+        "user grant-role etcd root",
+    ):
         lab[1].ask(command)
     lab[1].ask("auth enable")
     lab.is_whole(*lab.three())
@@ -466,6 +481,28 @@ def sole_member_under_the_tutorials_unit(lab: Lab) -> None:
     del lab.machines[4]
 
 
+@chapter
+def mends_two_first_members(lab: Lab) -> None:
+    """db2 cannot reach db1 when both run `etcd init`, so each creates CAs."""
+    db1, db2 = lab[1], lab[2]
+    db1.run("etcd init && systemctl stop etcd etcd-issuer")
+    db2.run("etcd init --accept-loss quorum")
+    db1.run("systemctl start etcd")
+    lab.wait_until_whole()
+    db1.fails("etcd cert transition status", "db2 has CAs of its own")
+    db2.fails(f"etcd join {db1.token('--role member --name db2')}", "run `etcd cert transition abort` here")
+    db2.run("etcd cert transition abort")
+    join(lab, db2)
+    db1.run("etcd cert transition status")
+
+
+def secure_twice(lab: Lab) -> None:
+    plaintext_cluster_of_three_kinds(lab)
+    mends_two_first_members(lab)
+    join(lab, lab[3])
+    ends_without_a_restart(lab, None, "in plaintext")
+
+
 def secure_other_setups(lab: Lab) -> None:
     """The package's unit runs peers with --peer-auto-tls, and serves TLS to clients that have no certificate."""
     sole_member_under_the_tutorials_unit(lab)
@@ -476,7 +513,9 @@ def secure_other_setups(lab: Lab) -> None:
         copy(host.path("/etc/etcd/ssl"), CLIENT)
         settings = [line for line in old_settings(host, "CA") if not re.match("ETCD_(CA|PEER_[A-Z]+)_FILE", line)]
         host.append("/etc/etcd/etcd.conf", *settings, "ETCD_PEER_AUTO_TLS=true")
-        host.run("chown -R etcd: /etc/etcd/ssl && chmod 600 /etc/etcd/ssl/*.key && systemctl enable --now --no-block etcd")
+        host.run(
+            "chown -R etcd: /etc/etcd/ssl && chmod 600 /etc/etcd/ssl/*.key && systemctl enable --now --no-block etcd"
+        )
     eventually(hosts[0].ask, "put first day")
     lab.write_to(*hosts)
     lab.is_whole(*hosts)

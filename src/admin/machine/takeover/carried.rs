@@ -144,7 +144,7 @@ impl Carried {
         {
             None => Ok(()),
             Some(name) => Err(CommandError::Failed(format!(
-                "the member's {name} would differ under the package's unit; see `systemctl cat etcd`"
+                "the member's {name} would differ under the package's unit"
             ))),
         }
     }

@@ -110,7 +110,8 @@ impl Takeover<'_> {
         };
         Err(CommandError::NeedsToken(format!(
             "{name} has been taken over already, so the cluster has its CAs, and nothing was changed. \
-             Run `{}` on a member that has the CA keys, and then `{}` on this machine",
+             Run `{}` on a member that has the CA keys, and then `{}` on this machine. If no member \
+             has them any more, run `etcd cert transition abort` on {name}",
             self.token_command(),
             CertTask::Join { token: "TOKEN" }.without_dir()
         )))

@@ -98,6 +98,15 @@ fn repeat(
 ) -> Result<Option<Report>, CommandError> {
     let config = new_unit(context)?.load().map_err(CommandError::Ended)?.config;
     let restart = Restart { config: &config, layout };
+    if token
+        .is_some_and(|token| matches!(Root::of(token, layout), Root::Other | Root::MaybeRotated))
+    {
+        return Err(CommandError::Failed(
+            "this member has been taken over with other CAs than the token's, so nothing was changed. \
+             To use the token's CAs, run `etcd cert transition abort` here, and repeat the command"
+                .to_owned(),
+        ));
+    }
     let is_needed = restart.is_needed()?;
     if !is_needed && token.is_some_and(|token| !Joined::read(layout).has(token)) {
         return Ok(None);
@@ -125,9 +134,7 @@ fn repeat(
 }
 
 fn new_unit(context: &Context) -> Result<Installation, CommandError> {
-    service(context)?.ok_or_else(|| {
-        CommandError::Failed("etcd.service is masked; run `systemctl unmask etcd`".to_owned())
-    })
+    service(context)?.ok_or_else(systemctl::masked)
 }
 
 /// The command that creates the token for the member `name`.
@@ -154,7 +161,7 @@ impl Takeover<'_> {
             return Ok(preview);
         }
         if plan.harms.is_empty() {
-            eprintln!("{}\n", plan.text());
+            eprintln!("The command will:\n  - {}\n", plan.changes.join("\n  - "));
         }
         if has_leftovers {
             old_ways::set_certificates_aside(layout, context)?;

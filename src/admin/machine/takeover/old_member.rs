@@ -26,7 +26,7 @@ pub(crate) struct OldMember {
 
 impl OldMember {
     /// `None` if there is none, if there are several, and if the package's own member is set up.
-    pub(super) fn find() -> Option<Self> {
+    pub(crate) fn find() -> Option<Self> {
         let mut units = Vec::new();
         for unit in Installation::of_units(None).filter_map(Self::of) {
             if unit.installation.has_issuer() {

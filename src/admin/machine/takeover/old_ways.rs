@@ -9,8 +9,8 @@ use etcd_base::types::transition::directory;
 use etcd_base::types::url::Url;
 use etcd_config::{OldWays, Tls};
 use etcd_pki::certs::{
-    CertError, Layout, New, Owner, Purpose, Side, certificates_in, make_dir, rename, set_cas_aside,
-    write_all, write_json,
+    CertError, Layout, New, Owner, Purpose, Side, certificates_in, delete_cas, make_dir,
+    remove_file, remove_tree, rename, set_cas_aside, write_all, write_json,
 };
 
 /// Everything in the directory that belongs to one set of CAs.
@@ -44,11 +44,11 @@ pub(super) fn check_free(old: &OldMember, layout: &Layout) -> Result<(), Command
     }
 }
 
-/// Moves the CAs and their certificates into a new subdirectory, which it returns.
-pub(crate) fn set_certificates_aside(
+/// Moves the CAs and their certificates into a new subdirectory.
+pub(super) fn set_certificates_aside(
     layout: &Layout,
     context: &Context,
-) -> Result<PathBuf, CommandError> {
+) -> Result<(), CommandError> {
     set_cas_aside(layout, context.now)?;
     let aside = layout.dir().join(format!("replaced-{}", context.now.as_secs()));
     for path in own_entries(layout).iter().filter(|path| path.exists()) {
@@ -56,7 +56,16 @@ pub(crate) fn set_certificates_aside(
         let target = aside.join(path.file_name().unwrap_or_default());
         rename(path, &target).map_err(|source| CertError::Write { path: target, source })?;
     }
-    Ok(aside)
+    Ok(())
+}
+
+/// No command would look after a copy, so it would keep valid keys on the machine for good.
+pub(crate) fn delete_certificates(layout: &Layout) -> Result<(), CommandError> {
+    delete_cas(layout)?;
+    for path in own_entries(layout) {
+        if path.is_dir() { remove_tree(&path) } else { remove_file(&path) }?;
+    }
+    Ok(())
 }
 
 /// Whether the new server certificate verifies for the clients that trust the CA of the old one.

@@ -106,11 +106,10 @@ async fn add_user(
         return Ok(());
     }
     if !is_new {
-        report.code = 1;
         report.warn(format!(
             "backups, issuers or root's etcdctl log in as the user {name}, which exists and lacks the \
-             role {role}. If all who can log in as {name} may have that role, run as the user root: \
-             etcdctl user grant-role {name} {role}"
+             role {role}. If all who can log in as {name} may have that role, run: \
+             etcdctl --user root user grant-role {name} {role}"
         ));
         return Ok(());
     }

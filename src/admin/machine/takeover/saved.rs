@@ -28,6 +28,8 @@ const PREPARE_TIMERS: &str = "/usr/lib/etcd/prepare-timers";
 const UNIT_DIRS: [&str; 3] =
     ["/etc/systemd/system", "/run/systemd/system", "/usr/local/lib/systemd/system"];
 const BLOCKER: &str = "zz-etcd-transition.conf";
+const INTERRUPTED: &str = "`etcd init`, `etcd join` or `etcd cert transition abort` has not finished \
+     on this machine; repeat that command";
 
 /// How the member was started, beside the copies of its files.
 #[derive(Serialize, Deserialize)]
@@ -90,16 +92,28 @@ fn write_drop_in(unit: &str, name: &str, text: &str) -> Result<(), CommandError>
     Ok(write_all(&[New::public(&path, text, None)])?)
 }
 
-fn block(unit: &str, why: &str) -> Result<(), CommandError> {
-    write_drop_in(unit, BLOCKER, &format!("# {why}\n[Unit]\nConditionPathExists=!/\n"))
+/// A failed condition counts as a start, so the units that require the old unit still start.
+fn retire(unit: &str) -> Result<(), CommandError> {
+    let text =
+        "# etcd.service has taken this unit's member over.\n[Unit]\nConditionPathExists=!/\n";
+    write_drop_in(unit, BLOCKER, text)
 }
 
+/// A failed assertion fails the start, and puts the path of the explanation into the journal.
 fn block_ours() -> Result<(), CommandError> {
-    block(
-        OURS,
-        "`etcd init`, `etcd join` or `etcd cert transition abort` has not finished. Repeat that command.",
-    )?;
+    let path = drop_in(OURS, BLOCKER);
+    let text = format!("# {INTERRUPTED}.\n[Unit]\nAssertPathExists=!{}\n", path.display());
+    write_drop_in(OURS, BLOCKER, &text)?;
     systemctl::reload_units()
+}
+
+/// The drop-in that keeps `etcd.service` from starting, if a command has left it.
+pub fn takeover_blocker() -> Option<PathBuf> {
+    Some(drop_in(OURS, BLOCKER)).filter(|path| path.exists())
+}
+
+pub(crate) fn interrupted() -> CommandError {
+    CommandError::Failed(INTERRUPTED.to_owned())
 }
 
 fn unblock(unit: &str) -> Result<(), CommandError> {
@@ -146,7 +160,7 @@ impl Saved {
     pub(super) fn replace_files(&self, carried: &Carried) -> Result<(), CommandError> {
         block_ours()?;
         if let Some(unit) = self.other_unit() {
-            block(unit, "etcd.service has taken this unit's member over.")?;
+            retire(unit)?;
         }
         if let Some(unit) = self.unit.as_deref().filter(|_| self.was_enabled) {
             run("systemctl", &["disable", unit])?;
@@ -197,7 +211,7 @@ fn command_of(old: &OldMember) -> String {
     let launch = &old.installation.launch;
     let variables = launch.variables.iter().filter(|(name, _)| name.starts_with("ETCD_"));
     let variables = variables.map(|(name, value)| format!("{name}={}", shell_word(value)));
-    let flags = launch.args.iter().map(|word| shell_word(&word.to_string_lossy()).to_string());
+    let flags = launch.args.iter().map(|word| shell_word(&word.to_string_lossy()));
     let words = Vec::from_iter(variables.chain(["etcd".to_owned()]).chain(flags));
     format!("cd {} && {}", shell_path(&launch.directory), words.join(" "))
 }

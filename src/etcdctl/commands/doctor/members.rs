@@ -244,6 +244,11 @@ fn differences(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
             ));
         }
     }
+    // A member that has been taken over reports these for the new certificates.
+    if survey.is_in_transition() {
+        by_setting.remove("client-cert-auth");
+        by_setting.remove("peer-client-cert-auth");
+    }
     if versions.len() > 1 {
         checked_on(survey, "versions", |it| it.status.is_some() && !it.metrics.is_empty(), report);
         checked_on(survey, "settings", |it| it.setting("election-timeout").is_some(), report);

@@ -287,7 +287,11 @@ fn plaintext(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
                     finding.advice("Listen only on localhost, or change those URLs to https://."),
                 )
             }
-            None => survey.advise_takeover(finding).advice("Or listen only on localhost."),
+            None => survey.advise_takeover(finding).advice(
+                "Or listen only on localhost, or give each member certificates in its present \
+                 settings and change the URLs to https://, as described in the manual's runbook \
+                 on weak security.",
+            ),
         });
     }
 }

@@ -11,7 +11,7 @@ use super::service::{Examination, LocalService, Membership, Start};
 use super::survey::Survey;
 use super::units::Units;
 use etcd_admin::checklist::{Finding, Severity};
-use etcd_admin::is_foreign;
+use etcd_admin::{is_foreign, takeover_blocker};
 use etcd_base::types::pki_files::DEFAULT_DIR;
 use etcd_config::{MemberFile, Policy, unknown_backup_variables};
 use etcd_installation::{Advice, CertTask, Installation};
@@ -53,6 +53,10 @@ pub(super) fn check(facts: &Facts, report: &mut Report) -> bool {
             "If the member already serves the data that you wanted to recover, delete the \
                 directory `recovering` instead.",
         ));
+    }
+    if let Some(blocker) = service.is_unit().then(takeover_blocker).flatten() {
+        report.add(unfinished_takeover(&blocker));
+        return true;
     }
     let has_data = found.start.as_ref().is_none_or(|start| start.has_data);
     // A member of a larger cluster may have tried a token only for new certificates.
@@ -208,6 +212,14 @@ fn unfinished_join(key: &Path, has_data: bool, on: &Installation) -> Finding {
             "If you no longer want this machine to join, delete the join's temporary \
              files: the file shown above, and the other files with the same suffix.",
         )
+}
+
+fn unfinished_takeover(blocker: &Path) -> Finding {
+    let summary = "`etcd init`, `etcd join` or `etcd cert transition abort` is unfinished on this \
+         machine, so etcd.service cannot start.";
+    Finding::new(Severity::Critical, "join-unfinished", summary)
+        .evidence([format!("the command has left {}", blocker.display())])
+        .advice("Repeat that command. If its token has expired, create a new token.")
 }
 
 /// The voters for which this machine's member waits, if it runs without a quorum.

@@ -37,7 +37,7 @@ pub use replication::IssuedRecord;
 pub use revoked_names::RevokedName;
 pub use rotation::{Phase, Trusted};
 pub use server_names::ServerNames;
-pub use transfer::{CaFile, separate_cas, set_cas_aside};
+pub use transfer::{CaFile, delete_cas, separate_cas, set_cas_aside};
 pub use transition::OldCa;
 pub use vouched::{RootFit, SavedTrust, Vouched};
 

@@ -10,7 +10,9 @@ use std::time::Duration;
 use zeroize::Zeroizing;
 
 use super::{Action, Layout, Phase, Pki, Side, Step, make_dir};
-use crate::certs::store::{New, Owner, certificates_in, read, remove_tree, rename, write_all};
+use crate::certs::store::{
+    New, Owner, certificates_in, read, remove_file, remove_tree, rename, write_all,
+};
 use crate::certs::{CertError, Key};
 use etcd_base::files::Resolved;
 
@@ -120,6 +122,12 @@ pub fn set_cas_aside(layout: &Layout, now: Duration) -> Result<Option<Step>, Cer
         }
     }
     Ok(Some(Step::new(&to, Action::Made, SET_ASIDE)))
+}
+
+/// Deletes the CA directory, and the issuer's copies of the public files.
+pub fn delete_cas(layout: &Layout) -> Result<(), CertError> {
+    remove_tree(&layout.ca_dir())?;
+    public_files(&layout.of_issuer()).iter().try_for_each(|path| remove_file(path).map(drop))
 }
 
 /// Moves the CAs from `DIR/ca` to `DIR-issuer/ca`, if that directory exists. The files are copied,

@@ -87,12 +87,13 @@ impl OldCa {
         }
         let why = match verify_chain(trial, file, false, now.as_secs().cast_signed()) {
             Ok(()) => return Ok(()),
-            Err(ChainError::UnknownIssuer) => {
-                "its name cannot be reproduced, as with two DC= parts"
-            }
-            Err(ChainError::Dates) => "a CA has expired, or is not valid yet",
-            Err(ChainError::Purpose) => "a CA may not sign for servers",
-            Err(ChainError::Other(why)) => &why.clone(),
+            Err(why) => why,
+        };
+        let why = match &why {
+            ChainError::UnknownIssuer => "its name cannot be reproduced, as with two DC= parts",
+            ChainError::Dates => "a CA has expired, or is not valid yet",
+            ChainError::Purpose => "a CA may not sign for servers",
+            ChainError::Other(why) => why,
         };
         Err(format!("clients would refuse what {:?} signs ({why})", self.certificate.subject))
     }
@@ -228,10 +229,12 @@ mod tests {
         }
     }
 
+    type Change = fn(&mut CertificateParams);
+
     #[test]
     fn a_ca_that_cannot_serve_is_refused() {
         let dir = tempfile::tempdir().unwrap();
-        let cases: [(fn(&mut CertificateParams), &str); 4] = [
+        let cases: [(Change, &str); 4] = [
             (|it| it.is_ca = IsCa::Ca(BasicConstraints::Constrained(1)), "pathlen:1"),
             (|it| it.not_after = rcgen::date_time_ymd(2020, 1, 1), "has expired"),
             (repeat_attribute, "cannot be reproduced"),
@@ -254,7 +257,7 @@ mod tests {
     #[test]
     fn such_a_ca_is_no_root_for_a_recovery_either() {
         let dir = tempfile::tempdir().unwrap();
-        let cases: [(fn(&mut CertificateParams), &str); 2] = [
+        let cases: [(Change, &str); 2] = [
             (|it| it.is_ca = IsCa::Ca(BasicConstraints::Constrained(0)), "pathlen:0"),
             (repeat_attribute, "cannot be reproduced"),
         ];

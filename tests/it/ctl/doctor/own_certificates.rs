@@ -219,7 +219,10 @@ fn a_plaintext_port_gets_certificates() {
     let plain = Operator::new(&client.replace("https", "http"), &[]);
     let mut member = Process::start(&mut host.operator.shell(&server.replace("https", "http")));
     let open = plain.finds("plaintext", "advertises http://member.invalid:2379");
-    assert_lacks(&open, "etcd init");
+    // Without the package, the command would not take this member over.
+    assert_has(&open, "install the rpm or the deb, and run `etcd init`");
+    let remedies = open["remedies"].as_array().unwrap();
+    assert!(remedies.iter().all(|remedy| remedy["command"] != "etcd init"), "{open}");
     assert_has(&open, "runbook on weak security");
     host.run(&format!("etcd cert init --san={} --issuer={}", address::host(), host.issuer));
     member.kill();

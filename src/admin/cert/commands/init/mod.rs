@@ -158,6 +158,10 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
             flag.name
         )));
     }
+    create(args, context)
+}
+
+fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let set = Set::of(args)?;
     let layout = context::layout(args)?;
     let with_suffix = |layout: Layout| if set.insecure { layout.insecure() } else { layout };

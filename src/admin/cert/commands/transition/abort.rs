@@ -9,12 +9,13 @@ use crate::args::Args;
 use crate::cert::context::{self, Context};
 use crate::error::CommandError;
 use crate::machine::takeover::old_member::{has_expired, loss_by_restarting};
-use crate::machine::takeover::old_ways::set_certificates_aside;
-use crate::machine::takeover::saved::{SAVED_DIR, Saved};
+use crate::machine::takeover::old_ways::delete_certificates;
+use crate::machine::takeover::saved::{SAVED_DIR, Saved, takeover_blocker};
 use crate::machine::voters::Voters;
 use crate::machine::{service, systemctl};
 use crate::report::Report;
 use etcd_base::types::transition::Transition;
+use etcd_cluster::startup::stored_identity;
 use etcd_command::guard::{Harm, Plan};
 use etcd_config::Config;
 use etcd_pki::certs::remove_file;
@@ -32,14 +33,14 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
     plan.change(format!(
         "put back the unit and the settings in {SAVED_DIR}, in place of the present ones"
     ));
-    plan.change("set this machine's new certificates and CA keys aside");
+    plan.change("delete this machine's new certificates and CA keys");
     plan.change(if saved.unit.is_some() {
         "restart the member with its old unit"
     } else {
         "stop the member"
     });
     // An interrupted run has had the consent.
-    if saved.is_switched {
+    if saved.is_switched && takeover_blocker().is_none() {
         add_harms(&Local::read(args, context)?, context, &mut plan)?;
     }
     if let Some(preview) = args.guard(&plan)? {
@@ -49,7 +50,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
     systemctl::stop_with_helpers()?;
     let layout = context::layout(args)?;
     saved.restore()?;
-    let aside = set_certificates_aside(&layout, context)?;
+    delete_certificates(&layout)?;
     let mut report = Report::default();
     report.set("changed", true.into());
     // This file would lead the package's unit to the data of a member that it no longer runs.
@@ -61,10 +62,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         systemctl::run("systemctl", &["start", "--no-block", unit])?;
     }
     Saved::forget()?;
-    report.say(format!(
-        "The member has its old settings again. Its new certificates are in {}.",
-        aside.display()
-    ));
+    report.say("The member has its old settings again, and its new certificates are deleted.");
     match (&saved.unit, saved.command) {
         (Some(unit), _) if plan.harms.iter().all(|(harm, _)| *harm != Harm::Quorum) => {
             systemctl::await_active(unit, START_TIMEOUT)?;
@@ -76,11 +74,8 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
     Ok(report)
 }
 
-fn add_harms(
-    Local { config, stage, .. }: &Local,
-    context: &Context,
-    plan: &mut Plan,
-) -> Result<(), CommandError> {
+fn add_harms(local: &Local, context: &Context, plan: &mut Plan) -> Result<(), CommandError> {
+    let Local { config, stage, layout, .. } = local;
     let overview = Overview::take(config)?;
     if overview.reported().map(|it| it.stage).chain([*stage]).any(|it| it != Transition::Open) {
         return Err(CommandError::Failed(
@@ -88,6 +83,19 @@ fn add_harms(
              old settings, and nothing was changed"
                 .to_owned(),
         ));
+    }
+    let own = stored_identity(config).map(|identity| identity.member.0);
+    let users = overview.members.iter().filter(|member| {
+        member.reported().is_some_and(|it| Some(it.member) != own)
+            && local.other_cas_at(member).is_none()
+    });
+    let users = Vec::from_iter(users.map(|member| member.name.as_str()));
+    if layout.root_key().exists() && !users.is_empty() {
+        return Err(CommandError::Failed(format!(
+            "this machine has the root CA's key, which the command would delete, so nothing was \
+             changed; first run the command on the members that use these CAs: {}",
+            users.join(", ")
+        )));
     }
     let old = Config {
         peer_tls: config.peer_tls.old.as_deref().cloned().unwrap_or_default(),

@@ -14,9 +14,10 @@ use crate::report::Report;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::transition::Transition;
 use etcd_command::guard::{Harm, Plan};
-use etcd_pki::certs::{CertificateInfo, Pki, Side, certificates_in};
+use etcd_pki::certs::{CertificateInfo, Pki};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(2 * 60);
+const NOTICE_INTERVAL: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) fn run(local: &Local, args: &Args) -> Result<Report, CommandError> {
@@ -70,7 +71,6 @@ pub(super) fn run(local: &Local, args: &Args) -> Result<Report, CommandError> {
 
 /// Refuses if a member would be cut off.
 fn check_ready(local: &Local, overview: &Overview) -> Result<(), CommandError> {
-    let ca = certificates_in(&local.layout.ca(Side::Peer)).into_iter().next().unwrap_or_default();
     let obstacle = |member: &MemberProgress| {
         let name = &member.name;
         let progress = match &member.progress {
@@ -88,11 +88,8 @@ fn check_ready(local: &Local, overview: &Overview) -> Result<(), CommandError> {
                 ));
             }
         };
-        if progress.peer_ca != ca.subject {
-            return Some(format!(
-                "{name} has CAs of its own; run `etcd cert transition abort` there, and then `etcd join \
-                 TOKEN` with a token from this machine"
-            ));
+        if let Some(obstacle) = local.other_cas_at(member) {
+            return Some(obstacle);
         }
         let certificate =
             CertificateInfo { hosts: progress.peer_hosts.clone(), ..CertificateInfo::default() };
@@ -146,6 +143,7 @@ fn await_all(
 ) -> Result<Overview, CommandError> {
     let deadline = Instant::now() + timeout;
     let has_closed = stage == Transition::Closed;
+    let mut next_notice = Instant::now() + NOTICE_INTERVAL;
     loop {
         // The member's URLs change when it deletes its record of the old ways.
         let overview = Overview::take(&local.machine.config()?)?;
@@ -159,12 +157,16 @@ fn await_all(
         if behind.is_empty() && overview.has_quorum {
             return Ok(overview);
         }
+        let why = if behind.is_empty() {
+            "the cluster has no quorum".to_owned()
+        } else {
+            behind.join("\n  ")
+        };
+        if Instant::now() >= next_notice {
+            eprintln!("waiting for the members:\n  {why}");
+            next_notice = Instant::now() + NOTICE_INTERVAL;
+        }
         if Instant::now() >= deadline {
-            let why = if behind.is_empty() {
-                "the cluster has no quorum".to_owned()
-            } else {
-                behind.join("\n  ")
-            };
             return Err(CommandError::Failed(format!(
                 "the transition has not ended within {timeout:?}:\n  {why}\nCheck that etcd-issuer.service \
                  runs on this machine and that the members reach it, and repeat the command"

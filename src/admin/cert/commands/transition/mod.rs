@@ -11,14 +11,16 @@ use crate::cert::context::{self, Context, timestamp};
 use crate::error::CommandError;
 use crate::handler::{command, perform};
 use crate::machine::Machine;
+use crate::machine::takeover::old_member::OldMember;
+use crate::machine::takeover::saved;
 use crate::report::Report;
 use etcd_base::args::flags;
 use etcd_base::types::transition::Transition;
 use etcd_command::Command;
 use etcd_command::guard::{ACCEPT_LOSS, DRY_RUN, YES};
 use etcd_config::Config;
-use etcd_pki::certs::Layout;
-use overview::{Overview, describe};
+use etcd_pki::certs::{Layout, Side, certificates_in};
+use overview::{MemberProgress, Overview, describe};
 
 flags! { FLAGS + [DRY_RUN, YES, ACCEPT_LOSS];
     SEEN_WITHIN: String = "seen-within",
@@ -38,7 +40,8 @@ transition is finished.
 keys. If a member has lately seen a client with plaintext or an old certificate, the command names
 that client, and you must accept that it loses access. `finish` cannot be taken back.
 
-`abort` gives this machine's member its old unit and settings back. Run it on each member in turn.",
+`abort` gives this machine's member its old unit and settings back. It deletes the machine's new
+certificates and CA keys. Run it on each member in turn, and last where you ran `etcd init`.",
     example: "cert transition status
 cert transition finish
 cert transition abort",
@@ -66,12 +69,30 @@ impl Local {
         let seen_within = args.duration(&SEEN_WITHIN, DEFAULT_SEEN_WITHIN)?.as_secs();
         let machine = Machine::find(layout.clone(), None, context)?;
         let stage = Transition::of(&layout.trust_state().revoked).filter(|_| machine.is_service);
+        // Until the switch, the package's unit has default settings, and the old unit has the member.
+        let has_old_member = stage == Some(Transition::Open) && OldMember::find().is_some();
+        if has_old_member || saved::takeover_blocker().is_some() {
+            return Err(saved::interrupted());
+        }
         let stage = stage.ok_or_else(|| CommandError::Failed(
             "this machine has no member that `etcd init` or `etcd join` has taken over; run the command \
              on such a member"
                 .to_owned(),
         ))?;
         Ok(Self { config: machine.config()?, machine, layout, stage, seen_within })
+    }
+
+    /// Describes a member on which `etcd init` ran at the same time as here.
+    fn other_cas_at(&self, member: &MemberProgress) -> Option<String> {
+        let progress = member.reported().filter(|it| it.stage == Transition::Open)?;
+        let own = certificates_in(&self.layout.ca(Side::Peer)).into_iter().next();
+        own.is_none_or(|ca| ca.subject != progress.peer_ca).then(|| {
+            format!(
+                "{} has CAs of its own; run `etcd cert transition abort` there, and then `etcd join \
+                 TOKEN` with a token from this machine's CAs",
+                member.name
+            )
+        })
     }
 }
 
@@ -97,8 +118,11 @@ fn status(local: &Local) -> Result<Report, CommandError> {
     report.set("transition", serde_json::json!(local.stage));
     report.set("members", overview.json(has_closed));
     for member in &overview.members {
-        report.say(format!("{} {}", member.name, member.state(has_closed)));
-        report.code |= i32::from(member.progress.is_err());
+        let other_cas = local.other_cas_at(member);
+        report.code |= i32::from(member.progress.is_err() || other_cas.is_some());
+        report.say(
+            other_cas.unwrap_or_else(|| format!("{} {}", member.name, member.state(has_closed))),
+        );
     }
     if has_closed {
         return Ok(report);
