@@ -60,10 +60,11 @@
         _etcd_is_outdated: "{{ _etcd_package is changed or _etcd_needs_restart }}"
       changed_when: _etcd_is_outdated
 
-# Each host includes the file with another item, and Ansible runs such includes one after the other.
 - name: Update one member at a time
-  ansible.builtin.include_tasks: update.yml
-  loop: ["{{ inventory_hostname }}"]
+  ansible.builtin.include_tasks: turn.yml
+  vars:
+    _etcd_turn_tasks: update.yml
+  loop: "{{ _etcd_members }}"
   loop_control:
     loop_var: etcd_turn
   when: _etcd_is_running and _etcd_is_outdated and not ansible_check_mode

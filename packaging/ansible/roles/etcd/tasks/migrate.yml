@@ -12,10 +12,11 @@
       ansible.builtin.import_tasks: preflight.yml
       when: not ansible_check_mode
 
-    # Each host includes the file with another item, and Ansible runs such includes one after the other.
     - name: Replace one member at a time
-      ansible.builtin.include_tasks: replace.yml
-      loop: ["{{ inventory_hostname }}"]
+      ansible.builtin.include_tasks: turn.yml
+      vars:
+        _etcd_turn_tasks: replace.yml
+      loop: "{{ _etcd_members }}"
       loop_control:
         loop_var: etcd_turn
       when: not ansible_check_mode
