@@ -208,10 +208,11 @@ impl Holdings {
 
     /// The valid peer certificates with which other holders of `peer`'s name have polled earlier, and which
     /// do not state an earlier machine. An issuer before 0.18.0 and `etcd cert issue` number no machines.
+    /// Two that state the same machine have one holder, even if the record of a renewal between them is missing.
     fn unordered(&self, peer: &CertificateInfo) -> Vec<CertificateInfo> {
         let is_unordered = |it: &&CertificateInfo| {
             it.holder() == peer.holder()
-                && MachineId::of(it) >= MachineId::of(peer)
+                && (MachineId::of(peer).is_none() || MachineId::of(it) > MachineId::of(peer))
                 && self.origin(it) != self.origin(peer)
                 && it.not_before < peer.not_before
                 && it.not_after >= self.now
@@ -337,6 +338,21 @@ mod tests {
             serves: purpose != Purpose::Client,
             connects: purpose != Purpose::Server,
             ..CertificateInfo::default()
+        }
+    }
+
+    #[test]
+    fn a_machine_is_not_its_own_predecessor_if_the_record_of_a_renewal_is_missing() {
+        for (earlier_machine, is_successor) in [(7, false), (6, true), (8, true)] {
+            let mut all = Holdings::default();
+            for (id, machine) in [(1, earlier_machine), (2, 7)] {
+                let peer = certificate("db2", vec![MachineId(machine).mark()], Purpose::Peer);
+                let peer = CertificateInfo { serial: vec![id], not_before: id.into(), ..peer };
+                all.origins.insert(hex(&peer.serial), id.to_string());
+                all.issued.push(peer.clone());
+                all.reported.insert(id.into(), peer);
+            }
+            assert_eq!(all.is_successor("db2", 2), is_successor, "{earlier_machine}");
         }
     }
 
