@@ -276,6 +276,13 @@ def keeps_old_clients_and_repairs_itself(lab: Lab) -> None:
     lab.wait_until_whole()
 
 
+def sees_a_sound_cluster(host: Machine) -> None:
+    """Doctor reaches the members that have not been taken over, and expects their settings to differ."""
+    found = findings(host)
+    states = found["transition"]["evidence"]
+    require(len(states) == 3 and not {"member-down", "settings-differ"} & set(found), f"doctor finds {found}")
+
+
 def secure_plaintext(lab: Lab) -> None:
     plaintext_cluster_of_three_kinds(lab)
     db1, _, db3 = lab.three()
@@ -286,8 +293,7 @@ def secure_plaintext(lab: Lab) -> None:
     goes_back(lab)
     db1.play("take-over")
     survives_a_power_loss_between_two_units(lab)
-    difference = findings(db1).get("settings-differ")
-    require(not difference, f"doctor objects to a difference that the transition causes: {difference}")
+    eventually(sees_a_sound_cluster, db1)
     token = join(lab, db3)
     has_kept_writing(lab)
     require(identities(lab) == before, "an ID has changed")

@@ -123,7 +123,8 @@ impl Survey {
                         newest = progress;
                     }
                     self.probes.push(probe);
-                    next = self.urls_of_missing();
+                    let urls = self.missing().flat_map(|it| &it.client_ur_ls);
+                    next = urls.map(|url| self.url_to_probe(url, service)).collect();
                 }
                 found = &mut standings, if needs_peers => {
                     self.standings = found.unwrap_or_default();
@@ -131,7 +132,8 @@ impl Survey {
                     self.cluster = self.cluster.or(own.map(|standing| standing.cluster));
                     if self.members.is_empty() {
                         let members = self.standings.iter().flat_map(|(_, it)| &it.members);
-                        next = members.flat_map(|it| it.client_urls.clone()).collect();
+                        let urls = members.flat_map(|it| &it.client_urls);
+                        next = urls.map(|url| self.url_to_probe(url, service)).collect();
                     }
                 }
                 else => break,
@@ -141,22 +143,20 @@ impl Survey {
         let urls = self.members.iter().flat_map(|it| &it.client_ur_ls);
         let guessed = Vec::from_iter(urls.map(|url| with_tls(url)).filter(|url| !is_listed(url)));
         self.probes.retain(|probe| {
-            probe.responds() || probe.is_given || !guessed.contains(&probe.endpoint)
+            probe.is_given || !guessed.contains(&probe.endpoint) || !may_lack_tls(probe)
         });
     }
 
     /// A member in a transition advertises plaintext and takes TLS too. Over plaintext, doctor would
     /// have no login, and would count as a client that the transition must wait for.
-    fn urls_of_missing(&self) -> Vec<String> {
+    fn url_to_probe(&self, url: &str, service: Option<&LocalService>) -> String {
         let has_tls = |probe: &Probe| probe.url().is_some_and(|url| url.scheme.is_tls());
-        let prefers_tls =
-            self.probes.iter().any(|probe| probe.is_in_transition() && has_tls(probe));
-        let choose = |url: &String| {
-            let secured = with_tls(url);
-            let has_failed = self.probes.iter().any(|probe| probe.endpoint == secured);
-            if prefers_tls && !has_failed { secured } else { url.clone() }
-        };
-        self.missing().flat_map(|it| &it.client_ur_ls).map(choose).collect()
+        let own = service.and_then(|service| service.config.as_ref());
+        let prefers_tls = own.is_some_and(|config| config.is_in_transition())
+            || self.probes.iter().any(|probe| probe.is_in_transition() && has_tls(probe));
+        let secured = with_tls(url);
+        let has_failed = self.probes.iter().any(|it| it.endpoint == secured && may_lack_tls(it));
+        if prefers_tls && !has_failed { secured } else { url.to_owned() }
     }
 
     fn missing(&self) -> impl Iterator<Item = &Member> {
@@ -272,6 +272,11 @@ impl Survey {
 /// A member has no name until it has started.
 pub(super) fn name_of(member: &Member) -> String {
     if member.name.is_empty() { format!("{:x}", member.id) } else { member.name.clone() }
+}
+
+/// A member that is only slow, or has served its metrics, would take plaintext no better.
+fn may_lack_tls(probe: &Probe) -> bool {
+    probe.has_reacted && !probe.responds() && probe.metrics.is_empty()
 }
 
 fn with_tls(url: &str) -> String {
