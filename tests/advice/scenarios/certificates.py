@@ -98,7 +98,7 @@ def expiring_certificate(cluster: Cluster) -> None:
     status = cluster.follow(db1, cluster.advised(db1, "transition", "show-transition"))
     for host, create in zip(others, re.findall("`(etcd cert token create --role member[^`]*)`", status), strict=True):
         cluster.follow(host, f"etcd join {token_in(cluster.follow(db1, create))}")
-    cluster.follow(db1, cluster.advised(db1, "transition", "finish-transition"), typed="access")
+    cluster.follow(db1, cluster.advised(db1, "transition", "finish-transition"), typed="access\n")
     cluster.setup.client_files = Package.client_files
     cluster.load_certificate()
     cluster.wait_until_gone(db1, "transition", "certificate")

@@ -530,6 +530,7 @@ def secure_other_setups(lab: Lab) -> None:
     for host in hosts[1:]:
         join(lab, host)
     has_kept_writing(lab)
-    hosts[0].run("etcd cert transition abort --dry-run")
+    hosts[0].fails("etcd cert transition abort --dry-run", "use these CAs: db2, db3")
+    hosts[2].run("etcd cert transition abort --dry-run")
     ends_without_a_restart(lab, old_tls, "without a certificate")
     lab.ends_well(*hosts)
