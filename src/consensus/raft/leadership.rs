@@ -78,14 +78,16 @@ pub(crate) async fn track_leadership(
     }
 }
 
-/// The time of the last contact: with a quorum if this member leads, else with the leader.
+/// The time of the last contact: with a quorum if this member leads, else with the leader. For a
+/// leader that no quorum has acknowledged yet, the last contact is its election.
 async fn last_contact(core: &Core) -> Option<InstantOf<TypeConfig>> {
     let leading = {
         let metrics = core.metrics();
         let metrics = metrics.borrow_watched();
         let is_alone = metrics.membership_config.voter_ids().eq([*core.node_id()]);
-        let acked = metrics.last_quorum_acked.filter(|_| !is_alone);
-        metrics.state.is_leader().then(|| acked.map_or_else(Instant::now, |acked| *acked))
+        let acked =
+            if is_alone { Some(Instant::now()) } else { metrics.last_quorum_acked.map(|at| *at) };
+        acked.filter(|_| metrics.state.is_leader())
     };
     match leading {
         Some(heard) => Some(heard),

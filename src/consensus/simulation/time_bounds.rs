@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 use super::client::Clients;
 use super::faults;
 use super::member::{Crash, DiskLatency, ELECTION, HEARTBEAT};
+use super::network::Conditions;
 use super::run::{Cluster, LEADER};
 use super::world::World;
 use crate::testing::put;
@@ -53,6 +54,7 @@ pub(super) async fn play_service(seed: u64, dir: &Path) -> Result<String, String
         cluster.lost_follower_delays_no_write().await?;
         cluster.killed_leader_is_replaced().await?;
         cluster.leader_that_cannot_be_dialled_serves_all().await?;
+        cluster.leader_that_nobody_acknowledges_reports_no_leader().await?;
         Ok(format!("{:?}", world.now()))
     };
     tokio::select! {
@@ -160,6 +162,27 @@ impl Cluster {
         let leader = self.settled_leader().await?;
         self.crash(leader, Crash::Process);
         self.agreed_leader(&self.others(leader), LEADER, "the leader's death").await.map(drop)
+    }
+
+    /// The new leader is cut off between its election and the first response to its first entry.
+    async fn leader_that_nobody_acknowledges_reports_no_leader(&self) -> Result<(), String> {
+        let leader = self.settled_leader().await?;
+        let successor = self.others(leader)[0];
+        let node = &self.running(successor).unwrap().node;
+        let reports = async |expected| {
+            while node.status().leader != expected {
+                sleep(Duration::from_millis(1)).await;
+            }
+        };
+        self.network.set_conditions(Conditions { delay: (10, 10), loss: 0 });
+        let isolated = async {
+            reports(Some(node.id())).await;
+            self.others(successor).iter().for_each(|other| self.partition(successor, *other));
+            reports(None).await;
+        };
+        let (_, isolated) =
+            tokio::join!(self.move_leader(leader, successor), timeout(LEADER, isolated));
+        isolated.map_err(|_| format!("a leader without a quorum reports {:?}", node.status()))
     }
 
     async fn leader_that_cannot_be_dialled_serves_all(&self) -> Result<(), String> {
