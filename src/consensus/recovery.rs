@@ -64,10 +64,10 @@ pub(super) fn check_log_covers(
     let last = log.last().map_err(ConsensusError::Log)?;
     let received = received.map(decode_log_id).transpose().map_err(ConsensusError::Log)?;
     match (state.applied, last) {
-        (Some(applied), _) if Some(applied) == received => Ok(()),
         // Compare indexes too: a restored state's log ID can have a lower term but a higher index.
         (Some(applied), last)
-            if last.is_none_or(|last| applied > last || applied.index > last.index) =>
+            if Some(applied) != received
+                && last.is_none_or(|last| applied > last || applied.index > last.index) =>
         {
             let last = last.map_or(0, position);
             Err(ConsensusError::LogBehindState { applied: position(applied), last })

@@ -6,7 +6,9 @@ use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::{EntryPayload, RaftSnapshotBuilder, StorageError};
 
 use super::*;
+use crate::applying::apply::Durable;
 use crate::raft::types::{Membership, StoredMembership};
+use crate::recovery::check_log_covers;
 use etcd_storage::wal::WalOptions;
 use futures::{Stream, TryStreamExt};
 
@@ -91,6 +93,26 @@ fn dir_with_log(dir: &tempfile::TempDir) -> LogStore {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn openrafts_suite_passes() {
     Suite::test_all(Builder).await.unwrap();
+}
+
+/// The first write after the snapshot was damaged, so the state has fallen back to the snapshot.
+#[tokio::test]
+async fn a_received_state_behind_the_purged_log_is_damage() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut log = dir_with_log(&dir);
+    let id = |index| LogId::new_term_index(1, index);
+    log.purge(id(9)).await.unwrap();
+    let (synced, wait) = oneshot::channel();
+    let entry = LogEntry { log_id: id(10), payload: EntryPayload::Blank };
+    log.append_then([entry], move |result| drop(synced.send(result)));
+    wait.await.unwrap().unwrap();
+    let check = |index| {
+        let state = Durable { applied: Some(id(index)), membership: StoredMembership::default() };
+        check_log_covers(&log, &state, Some(&encode_log_id(id(index))))
+    };
+    assert!(check(5).is_err_and(|error| error.is_damage()));
+    assert!(check(9).is_ok());
+    assert!(check(20).is_ok(), "the log is purged after the snapshot is installed");
 }
 
 /// A follower appended a membership entry that never committed, and then received a snapshot.
