@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
 
+use super::logins::FirstAuthRevision;
 use super::persistence::changes::Changes;
 use etcd_base::types::ids::MemberId;
 use etcd_lifecycle::history::HistoryId;
@@ -84,9 +85,14 @@ const AUTH_REVISION: MemberId = MemberId(u64::MAX - 1);
 /// The attributes that give all members of a converted cluster one auth revision. The Go etcd before
 /// 3.5 raises it again when it replays its log, and a member with a higher one would refuse the
 /// writes that the others apply.
-pub fn auth_revision_attributes(revision: u64) -> MemberAttributes {
-    let name = revision.to_string();
-    MemberAttributes { member_id: AUTH_REVISION.0, name, client_urls: Vec::new(), level: u32::MAX }
+pub fn auth_revision_attributes(first: FirstAuthRevision) -> MemberAttributes {
+    MemberAttributes {
+        member_id: AUTH_REVISION.0,
+        // Releases before 0.25.0 parse the whole name as the revision, and ignore the URLs.
+        name: first.revision.to_string(),
+        client_urls: vec![first.time.to_string()],
+        level: u32::MAX,
+    }
 }
 
 impl Members {
@@ -100,6 +106,15 @@ impl Members {
     pub(crate) fn auth_revision_of(&self, attributes: &MemberAttributes) -> Option<u64> {
         let sets = attributes.member_id == AUTH_REVISION.0 && self.accepts_auth_revision();
         attributes.name.parse().ok().filter(|_| sets)
+    }
+
+    /// `None` unless the cluster was converted by 0.25.0 or later.
+    pub fn first_auth_revision(&self) -> Option<FirstAuthRevision> {
+        let record = self.get(AUTH_REVISION)?;
+        Some(FirstAuthRevision {
+            revision: record.name.parse().ok()?,
+            time: record.client_urls.first()?.parse().ok()?,
+        })
     }
 
     pub fn last_backup(&self) -> Option<LastBackup> {
@@ -186,7 +201,13 @@ impl Members {
         if self.is_removed(MemberId(id)) {
             return;
         }
-        changes.put(Space::Members, &id.to_be_bytes(), &attributes.encode_to_vec());
+        let key = id.to_be_bytes();
+        let value = attributes.encode_to_vec();
+        if id == AUTH_REVISION.0 && !self.accepts_auth_revision() {
+            // Releases before 0.25.0 store a proposal that had no effect, and hash it.
+            return changes.hash_without_writing(Space::Members, &key, &value);
+        }
+        changes.put(Space::Members, &key, &value);
         self.published.insert(MemberId(id), read(attributes.clone()));
     }
 

@@ -143,7 +143,8 @@ impl CallCredentials {
                 // meanwhile then has an old revision, and one issued meanwhile is looked up again.
                 let present = backend.reader.auth().revision();
                 let applied = backend.reader.applied_index();
-                match backend.provider.owner_of(token, epoch_of(applied)) {
+                let first = backend.reader.members().first_auth_revision();
+                match backend.provider.owner_of(token, epoch_of(applied), first) {
                     TokenOwner::User { name, revision } => {
                         Caller::User { name, revision: revision.unwrap_or(present) }
                     }

@@ -6,12 +6,14 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use etcd_base::tasks::{Stage, Supervisor};
+use etcd_base::types::clock::unix_time;
 use etcd_base::types::ids::MemberId;
 use etcd_base::types::version;
 use etcd_consensus::{Leadership, LinearReader, Node, ProposeError, Proposer, ReadError};
 use etcd_proto::internal::request::Op;
 use etcd_proto::internal::{ClusterVersion, MemberAttributes};
 use etcd_state::Reader;
+use etcd_state::logins::FirstAuthRevision;
 use etcd_state::membership::{LEVEL, Published, auth_revision_attributes};
 
 /// Pause before a failed proposal is retried; proposals themselves wait for seconds.
@@ -47,7 +49,10 @@ pub async fn auth_revision(
         match linear.read_index().await {
             Ok(()) if !reader.members().accepts_auth_revision() => {}
             Ok(()) => {
-                let attributes = auth_revision_attributes(reader.auth().revision());
+                let attributes = auth_revision_attributes(FirstAuthRevision {
+                    revision: reader.auth().revision(),
+                    time: unix_time().as_secs(),
+                });
                 return retry(proposer, Op::MemberAttributes(attributes), "the auth revision")
                     .await;
             }

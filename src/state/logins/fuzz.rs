@@ -12,7 +12,7 @@ use etcd_base::types::fuzz::Seed;
 pub fn token(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let simple = Provider::Simple(Arc::new(SimpleTokens::new(Duration::from_secs(1))));
-    let _ = simple.owner_of(&text, 0);
+    let _ = simple.owner_of(&text, 0, None);
     jwt::fuzz(&text, bytes);
 }
 

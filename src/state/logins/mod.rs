@@ -10,7 +10,7 @@ mod password;
 mod provider;
 mod simple;
 
-pub use jwt::{JwtKeys, KeyError, SignError};
+pub use jwt::{FirstAuthRevision, JwtKeys, KeyError, SignError};
 pub use password::{MAX_PASSWORD_BYTES, PasswordError, Passwords};
 pub use provider::{Provider, TokenOwner};
 pub use simple::{SimpleTokens, prefix};

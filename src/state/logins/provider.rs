@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::jwt::JwtKeys;
+use super::jwt::{FirstAuthRevision, JwtKeys};
 use super::simple::SimpleTokens;
 
 /// The result of looking up an auth token.
@@ -30,10 +30,15 @@ pub enum Provider {
 
 impl Provider {
     /// Looks up a token in a cluster that has been restored `epoch` times.
-    pub fn owner_of(&self, token: &str, epoch: u64) -> TokenOwner {
+    pub fn owner_of(
+        &self,
+        token: &str,
+        epoch: u64,
+        first: Option<FirstAuthRevision>,
+    ) -> TokenOwner {
         match self {
             Self::Nothing => TokenOwner::Unknown,
-            Self::Jwt(keys) => match keys.verify(token, epoch) {
+            Self::Jwt(keys) => match keys.verify(token, epoch, first) {
                 Some((name, revision)) => TokenOwner::User { name, revision: Some(revision) },
                 None => TokenOwner::Unknown,
             },

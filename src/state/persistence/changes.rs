@@ -19,6 +19,11 @@ impl Changes {
         self.rolling.add(Change::Put(space), key, value);
     }
 
+    /// Adds a put to the rolling hash, and leaves the store as it is.
+    pub(crate) fn hash_without_writing(&mut self, space: Space, key: &[u8], value: &[u8]) {
+        self.rolling.add(Change::Put(space), key, value);
+    }
+
     pub(crate) fn delete(&mut self, space: Space, key: &[u8]) {
         self.batch.delete(space, key);
         self.rolling.add(Change::Delete(space), key, &[]);

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::support::{Store, delete, entry, op_put, op_txn, put, then};
 use super::transfer::receive;
 use crate::auth::Caller;
+use crate::logins::FirstAuthRevision;
 use crate::membership::auth_revision_attributes;
 use crate::{ApplyError, Demand, Entry, Payload, Response};
 use etcd_base::types::ids::LeaseId;
@@ -348,14 +349,17 @@ fn users_cannot_take_all_memory() {
 fn a_converted_cluster_takes_one_auth_revision_and_only_before_it_serves() {
     let member = MemberAttributes { member_id: 7, name: "50".into(), ..Default::default() };
     let own = store_with_auth().reader.auth().revision();
-    for (first, expected) in
-        [(auth_revision_attributes(2), 2), (auth_revision_attributes(90), 90), (member, own)]
-    {
+    let proposal = |revision| auth_revision_attributes(FirstAuthRevision { revision, time: 1000 });
+    for (first, expected) in [(proposal(2), 2), (proposal(90), 90), (member, own)] {
+        let recorded =
+            (expected != own).then_some(FirstAuthRevision { revision: expected, time: 1000 });
         let mut store = store_with_auth();
-        for attributes in [first, auth_revision_attributes(70)] {
+        for attributes in [first, proposal(70)] {
             store.run_as(&Caller::Member, Op::MemberAttributes(attributes)).unwrap();
         }
         assert_eq!(store.reader.auth().revision(), expected);
-        assert_eq!(store.reopen().reader.auth().revision(), expected);
+        let store = store.reopen();
+        assert_eq!(store.reader.auth().revision(), expected);
+        assert_eq!(store.reader.members().first_auth_revision(), recorded);
     }
 }

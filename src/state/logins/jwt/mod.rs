@@ -5,6 +5,7 @@ mod keys;
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use jsonwebtoken::{Header, encode};
@@ -22,12 +23,23 @@ use etcd_base::types::jwt_settings::Jwt;
 pub use keys::KeyError;
 use keys::Keys;
 
+/// How far the clock of a token's signer may have been ahead of the other members' clocks.
+const CLOCK_SKEW: Duration = Duration::from_secs(60);
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SignError {
     #[error("auth: token signing attempted with verify-only key")]
     VerifyOnly,
     #[error("auth: the token could not be signed")]
     Failed,
+}
+
+/// The auth revision with which a converted cluster has begun.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FirstAuthRevision {
+    pub revision: u64,
+    /// When it was proposed, in Unix seconds.
+    pub time: u64,
 }
 
 /// The claims of a JWT. The numbers may be floats, because some JWT libraries write no integers.
@@ -106,7 +118,12 @@ impl JwtKeys {
     }
 
     /// Returns the user name and auth revision of a valid token.
-    pub fn verify(&self, token: &str, epoch: u64) -> Option<(Arc<str>, u64)> {
+    pub fn verify(
+        &self,
+        token: &str,
+        epoch: u64,
+        first: Option<FirstAuthRevision>,
+    ) -> Option<(Arc<str>, u64)> {
         let keys = self.live.load();
         let claims = keys.claims(token)?;
         // A restore rolls back users and the auth revision, so an earlier token's name may now be
@@ -126,8 +143,18 @@ impl JwtKeys {
         }
         let revision = claims.revision.as_u64().or_else(|| {
             claims.revision.as_f64().filter(|number| *number >= 0.0).map(|number| number as u64)
-        });
-        Some((claims.username.into(), revision?))
+        })?;
+        // A Go member's auth revision may have been higher than the one that the cluster has taken.
+        // Its tokens would then outlast as many changes of users.
+        let first = first.filter(|first| self.may_predate(&claims, first.time));
+        Some((claims.username.into(), first.map_or(revision, |first| revision.min(first.revision))))
+    }
+
+    /// Whether the Go etcd may have signed these claims before `time`, in Unix seconds.
+    fn may_predate(&self, claims: &Claims, time: u64) -> bool {
+        let latest = (Duration::from_secs(time) + CLOCK_SKEW).saturating_add(self.options.ttl);
+        let expires = claims.exp.as_ref().and_then(Number::as_f64);
+        claims.etcd_epoch.is_none() && expires.is_some_and(|at| at <= latest.as_secs_f64())
     }
 
     /// Reloads the key files whether or not they changed; on an error the current keys stay.

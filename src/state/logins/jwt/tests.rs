@@ -3,7 +3,6 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::time::Duration;
 
 use rcgen::{KeyPair, SignatureAlgorithm};
 use tempfile::TempDir;
@@ -56,23 +55,23 @@ fn a_token_verifies_only_with_its_own_key_and_method() {
     for options in &all {
         let keys = open(options).unwrap();
         let token = keys.sign("alice", 7, 0).unwrap();
-        assert_eq!(keys.verify(&token, 0), Some(("alice".into(), 7)), "{}", options.method);
+        assert_eq!(keys.verify(&token, 0, None), Some(("alice".into(), 7)), "{}", options.method);
         let mut other = token.clone();
         other.replace_range(0..3, "AAA");
-        assert_eq!(keys.verify(&other, 0), None, "{}", options.method);
+        assert_eq!(keys.verify(&other, 0, None), None, "{}", options.method);
         let (signed, signature) = token.rsplit_once('.').unwrap();
-        assert_eq!(keys.verify(&format!("{signed}.{}", signature.to_lowercase()), 0), None);
+        assert_eq!(keys.verify(&format!("{signed}.{}", signature.to_lowercase()), 0, None), None);
         if options.public_key.is_some() {
             let verifier = open(&Jwt { private_key: None, ..options.clone() }).unwrap();
-            assert_eq!(verifier.verify(&token, 0), Some(("alice".into(), 7)));
+            assert_eq!(verifier.verify(&token, 0, None), Some(("alice".into(), 7)));
             assert_eq!(verifier.sign("alice", 7, 0), Err(SignError::VerifyOnly));
             // Without a public key file, the public key is derived from the private one.
             let signer = open(&Jwt { public_key: None, ..options.clone() }).unwrap();
-            assert!(verifier.verify(&signer.sign("bob", 1, 0).unwrap(), 0).is_some());
+            assert!(verifier.verify(&signer.sign("bob", 1, 0).unwrap(), 0, None).is_some());
         }
         for foreign in all.iter().filter(|foreign| foreign.method != options.method) {
             let foreign = open(foreign).unwrap();
-            assert_eq!(foreign.verify(&token, 0), None, "another method and another key");
+            assert_eq!(foreign.verify(&token, 0, None), None, "another method and another key");
         }
     }
 }
@@ -83,7 +82,7 @@ fn an_expired_token_is_refused() {
     let mut options = options(dir.path()).remove(0);
     options.ttl = Duration::ZERO;
     let keys = open(&options).unwrap();
-    assert_eq!(keys.verify(&keys.sign("alice", 1, 0).unwrap(), 0), None);
+    assert_eq!(keys.verify(&keys.sign("alice", 1, 0).unwrap(), 0, None), None);
 }
 
 #[test]
@@ -97,7 +96,8 @@ fn fractional_exp_and_nbf_are_honoured() {
         });
         let live = keys.live.load();
         let signer = live.signer.as_ref().unwrap();
-        keys.verify(&encode(&Header::new(live.algorithm), &claims, signer).unwrap(), 0).is_some()
+        keys.verify(&encode(&Header::new(live.algorithm), &claims, signer).unwrap(), 0, None)
+            .is_some()
     };
     assert!(holds(0.0, 300.5) && holds(-300.5, 300.5));
     assert!(!holds(-300.5, -0.5), "it is over");
@@ -115,8 +115,27 @@ fn claims_and_header_fields_that_etcd_ignores_are_ignored() {
             "username": "alice", "revision": 7, "aud": other, "iss": other, "sub": other,
         });
         let token = encode(&header, &claims, live.signer.as_ref().unwrap()).unwrap();
-        assert_eq!(keys.verify(&token, 0), Some(("alice".into(), 7)), "{other}");
+        assert_eq!(keys.verify(&token, 0, None), Some(("alice".into(), 7)), "{other}");
     }
+}
+
+#[test]
+fn a_token_of_a_go_member_counts_at_most_at_the_first_auth_revision() {
+    let dir = TempDir::new().unwrap();
+    let keys = open(&options(dir.path()).remove(0)).unwrap();
+    let live = keys.live.load();
+    let now = unix_time().as_secs();
+    let first = Some(FirstAuthRevision { revision: 5, time: now });
+    let counted = |token: &str| keys.verify(token, 0, first).unwrap().1;
+    let foreign = |revision: u64, exp: u64| {
+        let claims = serde_json::json!({ "username": "alice", "revision": revision, "exp": exp });
+        encode(&Header::new(live.algorithm), &claims, live.signer.as_ref().unwrap()).unwrap()
+    };
+    let expires = now + keys.options.ttl.as_secs();
+    assert_eq!(counted(&foreign(7, expires)), 5);
+    assert_eq!(counted(&foreign(4, expires)), 4);
+    assert_eq!(counted(&foreign(7, expires + 3600)), 7, "another program has signed it later");
+    assert_eq!(counted(&keys.sign("alice", 7, 0).unwrap()), 7);
 }
 
 #[test]
@@ -170,7 +189,7 @@ fn bad_files_never_replace_good_keys_and_good_ones_do() {
     assert!(keys.reload().is_err());
     assert!(keys.fault().unwrap().contains("without a complete PEM"));
     assert!(
-        keys.verify(&token, 0).is_some() && keys.sign("bob", 1, 0).is_ok(),
+        keys.verify(&token, 0, None).is_some() && keys.sign("bob", 1, 0).is_ok(),
         "the old ones hold"
     );
     // Replace the JWT private key first and the public key later, so that they briefly mismatch.
@@ -180,6 +199,6 @@ fn bad_files_never_replace_good_keys_and_good_ones_do() {
     assert!(keys.fault().unwrap().contains("do not belong together"));
     fs::rename(new.public_key.unwrap(), options.public_key.as_ref().unwrap()).unwrap();
     keys.reload().unwrap();
-    assert_eq!((keys.fault(), keys.verify(&token, 0)), (None, None));
-    assert!(keys.verify(&keys.sign("alice", 2, 0).unwrap(), 0).is_some());
+    assert_eq!((keys.fault(), keys.verify(&token, 0, None)), (None, None));
+    assert!(keys.verify(&keys.sign("alice", 2, 0).unwrap(), 0, None).is_some());
 }
