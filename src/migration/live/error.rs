@@ -54,6 +54,13 @@ pub enum FollowError {
         "revision {revision} differs between the new data directory and the old cluster: {why}"
     )]
     Differs { revision: i64, why: String },
+    #[error(
+        "the old cluster {what} while the new data directory was being completed, so the copy is \
+         incomplete and was deleted: stop the clients that change users, roles or v2 keys, run \
+         `etcdctl alarm disarm` against the old cluster, and start the migration again for every \
+         new member"
+    )]
+    ChangedAtTheEnd { what: &'static str },
 }
 
 impl From<MigrationError> for FollowError {

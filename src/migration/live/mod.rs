@@ -39,6 +39,7 @@ use etcd_snapshot::spool::Spool;
 use etcd_state::StateMetadata;
 use etcd_state::lease::Lease;
 use etcd_storage::new_data_dir::NewDataDir;
+use old_cluster::ClusterStatus;
 use replay::Replay;
 use retry::Retry;
 use roll_call::{Announcement, is_announcement};
@@ -115,6 +116,14 @@ struct Remainder {
     index: u64,
 }
 
+/// The state of the old cluster that the copy has. A freeze stops only changes of the revision.
+#[derive(Clone, Copy)]
+struct Copied {
+    status: ClusterStatus,
+    auth: (bool, u64),
+    v2_index: i64,
+}
+
 struct Follower<'a, T> {
     old: &'a Cluster,
     retry: &'a Retry<'a>,
@@ -174,8 +183,12 @@ pub async fn follow(
     };
     let following = async {
         announcement.publish(retry).await?;
-        let (replay, users, remainder) = follower.follow_until_frozen().await?;
-        follower.complete(replay, users, remainder, founding).await.map_err(FollowError::from)
+        let (replay, users, remainder, copied) = follower.follow_until_frozen().await?;
+        let followed = follower.complete(replay, users, remainder, founding).await?;
+        match follower.change_since(copied).await? {
+            Some(what) => Err(FollowError::ChangedAtTheEnd { what }),
+            None => Ok(followed),
+        }
     };
     let followed = tokio::select! {
         followed = following => followed?,
@@ -243,7 +256,9 @@ impl<T: FnMut(Step)> Follower<'_, T> {
         Ok((replay, users))
     }
 
-    async fn follow_until_frozen(&mut self) -> Result<(Replay, Users, Remainder), FollowError> {
+    async fn follow_until_frozen(
+        &mut self,
+    ) -> Result<(Replay, Users, Remainder, Copied), FollowError> {
         let retry = self.retry;
         let (mut replay, mut users) = self.build().await?;
         let mut comparison = Comparison::default();
@@ -276,10 +291,10 @@ impl<T: FnMut(Step)> Follower<'_, T> {
             if status.is_frozen
                 && newest <= revision
                 && let Some(remainder) = self.remainder(&mut users).await?
-                // The cluster may have accepted writes again meanwhile.
-                && retry.run(async || old_cluster::status(self.old).await).await? == status
+                && let copied = (Copied { status, auth: users.state, v2_index: remainder.v2.index })
+                && self.change_since(copied).await?.is_none()
             {
-                return Ok((replay, users, remainder));
+                return Ok((replay, users, remainder, copied));
             }
             polls += 1;
             if polls % POLLS_PER_USER_CHECK == 0 {
@@ -310,6 +325,20 @@ impl<T: FnMut(Step)> Follower<'_, T> {
         let (compacted, mut leases, (term, index)) = reading.await?;
         leases.retain(|lease| !is_announcement(lease));
         Ok(Some(Remainder { v2, compacted, leases, term, index }))
+    }
+
+    /// What the old cluster has changed since it was in the state `copied`, for a message.
+    async fn change_since(&mut self, copied: Copied) -> Result<Option<&'static str>, FollowError> {
+        let old = self.old;
+        let retry = self.retry;
+        if retry.run(async || old_cluster::status(old).await).await? != copied.status {
+            return Ok(Some("has ended the freeze"));
+        }
+        if !retry.run(async || self.v2.is_unchanged(copied.v2_index).await).await? {
+            return Ok(Some("has accepted a write of API version 2"));
+        }
+        let auth = retry.run(async || old.auth_state().await).await?;
+        Ok((auth != copied.auth).then_some("has changed a user or a role"))
     }
 
     /// Reads the old cluster's users and roles again if they have changed.

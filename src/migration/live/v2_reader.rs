@@ -94,11 +94,14 @@ impl<'a> V2Reader<'a> {
         if content.is_used {
             tokio::time::sleep(QUIET_PERIOD).await;
         }
-        let target = "/v2/keys/?quorum=true";
-        let reply = api.get(target).await?;
-        let index = reply.index;
-        reply.success(target)?;
-        Ok((index == Some(content.index)).then_some(content))
+        Ok(is_at(&api, content.index).await?.then_some(content))
+    }
+
+    /// Whether the v2 store is still as [`Self::read_if_quiet`] has returned it, at `index`.
+    pub(super) async fn is_unchanged(&mut self, index: i64) -> Result<bool, FollowError> {
+        let api = if self.was_served { self.connect().await? } else { None };
+        let Some(api) = api else { return Ok(true) };
+        is_at(&api, index).await
     }
 
     async fn connect(&mut self) -> Result<Option<V2Api<'a>>, FollowError> {
@@ -171,6 +174,15 @@ impl<'a> V2Reader<'a> {
         }
         Ok(())
     }
+}
+
+/// Whether `index` is the newest v2 index. Every change of v2 keys, users and roles raises it.
+async fn is_at(api: &V2Api<'_>, index: i64) -> Result<bool, FollowError> {
+    let target = "/v2/keys/?quorum=true";
+    let reply = api.get(target).await?;
+    let newest = reply.index;
+    reply.success(target)?;
+    Ok(newest == Some(index))
 }
 
 /// Adds the node at `path` and its visible descendants to `nodes`, if it exists. Returns the v2

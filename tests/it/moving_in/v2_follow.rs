@@ -2,6 +2,11 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::task::block_in_place;
 
 use super::follower::Follower;
 use super::go_etcd::GoEtcd;
@@ -10,6 +15,7 @@ use super::{assert_says, etcdctl_ok};
 use crate::support::cluster::address::reserve;
 use crate::support::http::request;
 use crate::support::reference;
+use crate::support::relay::Relay;
 use crate::support::server::{Kind, Server};
 use crate::support::wait::eventually;
 
@@ -55,6 +61,59 @@ fn keys_come_along_over_tls_with_those_written_after_the_freeze() {
     assert_says(&said, &format!("keys 1, leases 0, users 0, roles 0, {}", counted(&expected)));
     assert_says(&said, &format!("API version 2 was imported up to index {last}."));
     assert_goes_on(ours.address(), last);
+}
+
+/// A relay to `server` that delays each response, so that a test can act between two of them.
+async fn slow_relay(server: String) -> Relay {
+    Relay::start(move |mut client| {
+        let server = server.clone();
+        async move {
+            let Ok(mut server) = TcpStream::connect(server).await else { return };
+            let (mut requests, mut to_client) = client.split();
+            let (mut responses, mut to_server) = server.split();
+            let respond = async {
+                let mut buffer = vec![0; 1 << 20];
+                while let Ok(length @ 1..) = responses.read(&mut buffer).await {
+                    tokio::time::sleep(Duration::from_millis(40)).await;
+                    if to_client.write_all(&buffer[..length]).await.is_err() {
+                        break;
+                    }
+                }
+            };
+            tokio::select! {
+                _ = tokio::io::copy(&mut requests, &mut to_server) => {}
+                () = respond => {}
+            }
+        }
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs real etcd"]
+async fn a_v2_write_or_a_new_user_during_the_completion_is_copied_or_fails_the_migration() {
+    for changes_users in [false, true] {
+        let old = block_in_place(|| GoEtcd::start(&reference::patched(), &["--enable-v2"]));
+        let relay = slow_relay(old.address.clone()).await;
+        block_in_place(|| {
+            let mut follower = Follower::alone(&relay.address.to_string(), &[]).ready();
+            old.ctl("freeze");
+            follower.wait_line("completing the new data directory");
+            follower.process.signal("STOP");
+            if changes_users {
+                old.ctl("user add late:password");
+            } else {
+                send(&old.address, "PUT", "late", "value=1");
+            }
+            follower.process.signal("CONT");
+            if !follower.process.wait_end().success() {
+                return assert_says(&follower.refusal(), "the copy is incomplete");
+            }
+            let (ours, _) = follower.serve();
+            assert_eq!(nodes(ours.address()), nodes(&old.address));
+            assert_eq!(etcdctl_ok(ours.address(), "user list"), old.ctl("user list"));
+        });
+    }
 }
 
 #[test]
