@@ -214,6 +214,7 @@ impl Plan {
         let mut v2 = V2Content { is_converted: true, ..v2_of(source)? };
         v2.is_of_3_3 |= !v2.has_version && had_defaults_3_3(&settings.data_dir);
         check_is_exchangeable(&settings.data_dir)?;
+        check_has_no_validator(&settings.data_dir)?;
         check_space(source, &settings.data_dir)?;
         check_v2(&v2)?;
         if !is_alone && source.is_changing_members() {
@@ -277,6 +278,20 @@ impl Plan {
             ))),
         }
     }
+}
+
+/// Gardener's etcd-backup-restore takes any directory that the Go etcd cannot open for damaged, and
+/// deletes it. Its start script leaves this marker beside the data directory.
+fn check_has_no_validator(data_dir: &Path) -> Result<(), MigrationError> {
+    let marker = files::parent(data_dir).join("validation_marker");
+    if !marker.exists() {
+        return Ok(());
+    }
+    Err(MigrationError::NotConvertible(format!(
+        "{} shows that Gardener's etcd-backup-restore manages this data directory, and that sidecar \
+         would delete the converted data: remove the sidecar, delete that file, and try again",
+        marker.display()
+    )))
 }
 
 fn v2_of(source: &Source) -> Result<V2Content, MigrationError> {

@@ -54,6 +54,20 @@ async fn a_backup_converts_after_the_start_that_is_advised() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs real etcd"]
+async fn a_directory_that_a_sidecar_would_delete_converts_once_the_sidecar_is_gone() {
+    let mut old = OldCluster::start(&reference::patched(), 1, &[]).await;
+    old.ctl(0, "put k v");
+    old.cluster.stop(0);
+    let marker = old.cluster.members[0].data().with_file_name("validation_marker");
+    fs::write(&marker, "0\n").unwrap();
+    assert_refused(&mut old, "remove the sidecar, delete that file");
+    fs::remove_file(marker).unwrap();
+    old.start_ours().await;
+    assert_eq!(old.ctl(0, "get k"), "k\nv\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs real etcd"]
 async fn migrated_keys_convert_after_the_compaction_that_is_advised() {
     let mut old = OldCluster::start(&reference::oldest(), 1, &[]).await;
     for key in ["a", "b", "a"] {
