@@ -54,7 +54,10 @@ impl Pod {
     /// What Kubernetes and the volume say now, and the peer URLs of the pods to ask.
     pub async fn facts(&mut self, contents: &Contents) -> (PodFacts, Vec<Url>) {
         let began = *self.arrival.began.get_or_insert_with(Instant::now);
-        let read = self.read_record(!contents.holds_data()).await;
+        let mut read = self.read_record(!contents.holds_data()).await;
+        if let Ok((record, _)) = &mut read {
+            record.note_withdrawn_restores(self);
+        }
         let mut facts = self.pod_facts(PodStage::Store, &read);
         if let Ok((record, _)) = read {
             self.arrival.record = Some(Arc::new(record));
@@ -155,9 +158,20 @@ impl Pod {
         *self.confirmed_at.lock() = facts.starts_current(contents).then(|| self.api.outages());
     }
 
+    /// Whether the users were still those of a backup at this start.
+    pub fn has_restored_users(&self) -> bool {
+        matches!(self.source, Source::Recovered(Recovery::Restore(_)))
+            || self.arrival.record.as_ref().is_some_and(|it| it.has_restored_users())
+    }
+
+    /// Records that the declared users have replaced those of the backup.
+    pub async fn forget_restored_users(&self) -> Result<(), String> {
+        Record::read(self).await?.forget_restored_users(self).await
+    }
+
     /// Whether the ID of a restore was set at this start, so that the data may have just been restored.
     pub fn follows_restore(&self) -> bool {
-        self.has_restored()
+        self.has_restored_users()
             || self.arrival.record.as_ref().is_some_and(|it| it.restored().is_some())
     }
 

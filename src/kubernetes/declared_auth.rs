@@ -11,7 +11,6 @@ use zeroize::Zeroizing;
 use crate::Pod;
 use etcd_base::args::password::stripped;
 use etcd_config::auth_file::{self, AuthFile};
-use etcd_lifecycle::{Recovery, Source};
 use etcd_state::logins::MAX_PASSWORD_BYTES;
 
 const ACCOUNTS: &str = "auth.json";
@@ -47,11 +46,6 @@ impl Pod {
         }
         self.note_password_secrets(secrets);
         Ok(DeclaredAuth { file, passwords })
-    }
-
-    /// Whether this start has restored the cluster.
-    pub fn has_restored(&self) -> bool {
-        matches!(self.source, Source::Recovered(Recovery::Restore(_)))
     }
 
     /// Notes whether each Secret is usable, and clears the failures of those that are no longer named.

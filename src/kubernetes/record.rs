@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::api::{Changes, Object};
-use crate::used_restores::{self, Recorded};
+use crate::used_restores::{self, Recorded, withdrawal_of};
 use crate::{Pod, is_surplus, recovery};
 use etcd_base::files::parent;
 use etcd_lifecycle::history::{History, HistoryId, Lineage};
@@ -32,8 +32,12 @@ const NEW_CAS: &str = "new-cas";
 const RESTORE: &str = "restore";
 /// The last value of [`RESTORE`] that was carried out.
 const RESTORED: &str = "restored";
-/// All such values, one on each line.
+/// The last value of [`RESTORE`] that was skipped, because it had been withdrawn before.
+const SKIPPED: &str = "restore-skipped";
+/// All values that were carried out or withdrawn, one on each line.
 const RESTORES: &str = "restores";
+/// Set from a restore until a member has applied the declared users in place of the backup's.
+const RESTORED_USERS: &str = "restored-users";
 
 pub(crate) struct Record {
     object: Object,
@@ -66,10 +70,29 @@ impl Record {
         };
         let volume = parent(&pod.config.member.data_dir);
         record.used_restores = used_restores::remember(volume, pod.name(), recorded);
+        if let Some(id) = requested.filter(|id| !record.used_restores.contains(id)) {
+            used_restores::note_request(volume, pod.name(), &id);
+        }
         Ok(record)
     }
 
-    /// The ID of the requested restore, if that has been carried out.
+    /// Only for a pod that starts. Its reads follow each other, so none shows an older request.
+    pub(crate) fn note_withdrawn_restores(&mut self, pod: &Pod) {
+        let volume = parent(&pod.config.member.data_dir);
+        let requested = self.get(RESTORE);
+        let used = &mut self.used_restores;
+        used_restores::withdraw_others(volume, pod.name(), requested.as_deref(), used);
+    }
+
+    pub(crate) fn has_restored_users(&self) -> bool {
+        self.get(RESTORED_USERS).is_some()
+    }
+
+    pub(crate) async fn forget_restored_users(&self, pod: &Pod) -> Result<(), String> {
+        self.patch(pod, self.removals(&[RESTORED_USERS])).await
+    }
+
+    /// The ID of the requested restore, if that has been carried out or withdrawn.
     pub(crate) fn restored(&self) -> Option<String> {
         self.get(RESTORE).filter(|id| self.used_restores.contains(id))
     }
@@ -91,6 +114,13 @@ impl Record {
             Step::RecordEmpty => Changes::from([(empty, Some("true".to_owned())), (store, None)]),
             Step::RecordStore(own) => {
                 Changes::from([(empty, None), (store, Some(own.to_string()))])
+            }
+            Step::RecordRestored(id) if self.used_restores.contains(&withdrawal_of(id)) => {
+                tracing::warn!(
+                    restore = id.as_str(),
+                    "skipping a restore that was withdrawn before; to restore, use a new restore ID"
+                );
+                Changes::from([(SKIPPED.to_owned(), Some(id.clone()))])
             }
             Step::RecordRestored(id) => {
                 tracing::warn!(
@@ -236,7 +266,8 @@ impl Record {
 
     /// The recovery that has been requested and is not complete.
     pub(crate) fn recovery(&self) -> Option<Recovery> {
-        let restore = self.get(RESTORE).filter(|id| self.get(RESTORED).as_ref() != Some(id));
+        let ended = [RESTORED, SKIPPED].map(|key| self.get(key));
+        let restore = self.get(RESTORE).filter(|id| !ended.iter().flatten().any(|it| it == id));
         restore.map(Recovery::Restore).or_else(|| self.get(RECOVER_FROM).map(Recovery::Survivor))
     }
 
@@ -281,6 +312,9 @@ impl Record {
         changes.extend(recovery.map(|_| (RECOVER_FROM.to_owned(), None)));
         if let Some(Recovery::Restore(id)) = recovery {
             changes.insert(RESTORED.to_owned(), Some(id.clone()));
+            if !pod.config.statefulset.auth_config_map.is_empty() {
+                changes.insert(RESTORED_USERS.to_owned(), Some(id.clone()));
+            }
         }
         self.patch(pod, changes).await
     }

@@ -1,9 +1,9 @@
-//! The IDs of the restores that have been carried out. The ConfigMap and every volume list them
-//! all, so that an ID is known as long as any of these survives.
+//! The IDs of the restores that have been carried out or withdrawn. The ConfigMap and every volume
+//! list them all, so that an ID is known as long as any of these survives.
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use etcd_base::files::{self, Access, Replacement};
 
@@ -37,6 +37,45 @@ pub(crate) fn remember(volume: &Path, pod: &str, recorded: Recorded<'_>) -> BTre
         }
     }
     used
+}
+
+/// The line that marks a listed ID as withdrawn. Releases before 0.25.0 take it for another ID.
+pub(crate) fn withdrawal_of(id: &str) -> String {
+    format!("{id}:withdrawn")
+}
+
+fn requests_file(volume: &Path, pod: &str) -> PathBuf {
+    volume.join(format!("{pod}.requested"))
+}
+
+fn read_ids(path: &Path) -> BTreeSet<String> {
+    fs::read_to_string(path).unwrap_or_default().lines().map(str::to_owned).collect()
+}
+
+/// Remembers that the pod has seen a request, so that [`withdraw_others`] can notice its end.
+pub(crate) fn note_request(volume: &Path, pod: &str, id: &str) {
+    let path = requests_file(volume, pod);
+    let mut seen = read_ids(&path);
+    if seen.insert(id.to_owned()) {
+        write(&path, &list(&seen).unwrap_or_default());
+    }
+}
+
+/// Adds to `used` the requests that the pod has seen and that have ended without a restore. A
+/// rollback could otherwise bring one back after the members have accepted new writes.
+pub(crate) fn withdraw_others(
+    volume: &Path,
+    pod: &str,
+    requested: Option<&str>,
+    used: &mut BTreeSet<String>,
+) {
+    let seen = read_ids(&requests_file(volume, pod));
+    let ended = seen.into_iter().filter(|id| Some(id.as_str()) != requested && !used.contains(id));
+    let lines: Vec<String> = ended.flat_map(|id| [withdrawal_of(&id), id]).collect();
+    if !lines.is_empty() {
+        used.extend(lines);
+        remember(volume, pod, Recorded { requested, last: None, all: list(used).as_deref() });
+    }
 }
 
 /// The text for the ConfigMap and the volume; `None` without IDs.

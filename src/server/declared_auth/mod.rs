@@ -49,7 +49,8 @@ pub(super) async fn start(
     }
     let quiet = RateLimitedLog::once_in(LOG_INTERVAL);
     let mut applied = None;
-    let unreadable = if pod.has_restored() { Unreadable::Clear } else { Unreadable::Keep };
+    let mut is_recorded = pod.has_restored_users();
+    let unreadable = if is_recorded { Unreadable::Clear } else { Unreadable::Keep };
     while let Err(reason) = reconcile(pod, backend, unreadable, &mut applied).await {
         let has_users = applied.is_some() || !pod.follows_restore();
         if has_users && backend.reader.is_auth_enabled() {
@@ -74,6 +75,7 @@ pub(super) async fn start(
     let backend = Arc::clone(backend);
     supervisor.spawn_until_stop("declared-auth", Stage::Maintenance, async move {
         loop {
+            is_recorded = is_recorded && pod.forget_restored_users().await.is_err();
             sleep(POLL_INTERVAL).await;
             if let Err(error) = reconcile(&pod, &backend, Unreadable::Keep, &mut applied).await {
                 quiet.log(|_| tracing::warn!(error, "cannot apply users and roles; trying again"));

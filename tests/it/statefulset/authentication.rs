@@ -124,6 +124,20 @@ async fn existing_and_restored_data_is_never_served_without_authentication() {
     set.create([0]);
     assert!(!logs_in(&set, "app", "first").await);
 
+    // The pod restarts after the restore, before it has applied the users.
+    set.kill([0]);
+    set.api.empty(AUTH);
+    set.api.patch(RECORD, &[("restore", Some("three"))]);
+    run_job(&set, &snapshot, "three");
+    set.create([0]);
+    until("the restore", async || set.api.get(RECORD, "restored").filter(|id| id == "three")).await;
+    set.kill([0]);
+    declare(&set, "a/", "app: [writer]");
+    set.create([0]);
+    assert!(!logs_in(&set, "app", "first").await);
+    let is_forgotten = || set.api.get(RECORD, "restored-users").is_none();
+    until("the end of the backup's users", async || is_forgotten().then_some(())).await;
+
     // While the ID is set, a restarted pod cannot tell whether its users are those of the backup.
     set.kill([0]);
     set.api.empty(AUTH);

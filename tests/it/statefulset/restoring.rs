@@ -40,6 +40,15 @@ async fn a_restore_replaces_the_history_once_and_works_at_the_first_installation
     set.voters(3).await;
     set.hold(3, &["saved", "unsaved"]).await;
 
+    // A rollback requests it again.
+    let restarts = [0, 1, 2].map(|ordinal| set.kubelet.restarts(ordinal));
+    set.api.patch(RECORD, &[("restore", Some("one"))]);
+    run_job(&set, &snapshot, "one");
+    until("the refusal", async || set.api.get(RECORD, "restore-skipped")).await;
+    set.hold(3, &["saved", "unsaved"]).await;
+    assert_eq!(set.api.get(RECORD, "restored"), None);
+    assert_eq!([0, 1, 2].map(|ordinal| set.kubelet.restarts(ordinal)), restarts);
+
     // Pod 2 misses the restore, and comes back with a store of the old history.
     set.kill([2]);
     set.api.patch(RECORD, &[("restore", Some("two"))]);
