@@ -23,6 +23,9 @@ pub(super) enum Verdict {
     Dispensable,
     /// The member has served or was removed, or no other member can be asked.
     Refused,
+    /// All have responded, and no member with data knows this ID. So nothing depends on the former
+    /// store, but a new one under that ID would never be called.
+    Unlisted,
     Undecided(Wait),
 }
 
@@ -48,7 +51,7 @@ pub(super) fn guard(facts: &Facts, mut step: Step) -> Rule<Step> {
     let lost = facts.contents.lost().filter(|it| it.cluster == identity.cluster && *it != identity);
     if let Some(lost) = lost.filter(|_| is_bootstrap) {
         match judge(facts, lost)? {
-            Verdict::Dispensable => {}
+            Verdict::Dispensable | Verdict::Unlisted => {}
             Verdict::Refused => return Continue(Step::Refuse(JoinError::LostData(lost).into())),
             Verdict::Undecided(wait) => return Continue(Step::Wait(wait)),
         }
@@ -67,7 +70,7 @@ pub(super) fn guard(facts: &Facts, mut step: Step) -> Rule<Step> {
     }
     Continue(match judge(facts, identity)? {
         Verdict::Dispensable => step,
-        Verdict::Refused => Step::Refuse(refusal),
+        Verdict::Refused | Verdict::Unlisted => Step::Refuse(refusal),
         Verdict::Undecided(wait) => Step::Wait(wait),
     })
 }
@@ -115,10 +118,14 @@ pub(super) fn judge(facts: &Facts, own: Identity) -> Rule<Verdict> {
     };
     // The new store votes for no empty log, so a single member with data is the next leader.
     let mut holders = fellows.filter(|it| it.lineage.history != History::Blank && it.is_voter());
+    let is_listed = holders.clone().any(|it| it.get(own.member).is_some());
     let has_one_log = holders.next().is_none_or(|one| holders.all(|it| it.member == one.member));
     let silent = silent(facts, survey, own);
     if current.clone().any(has_majority) || silent.is_empty() && has_one_log {
         return Continue(Verdict::Dispensable);
+    }
+    if silent.is_empty() && !is_listed {
+        return Continue(Verdict::Unlisted);
     }
     Continue(Verdict::Undecided(Wait::FormerStore { identity: own, silent }))
 }

@@ -42,7 +42,7 @@ pub fn restore(
 ) -> Result<Built, SnapshotError> {
     let contents = if StoppedMember::locate(snapshot.path).is_some() {
         let member = StoppedMember::open(snapshot.path, None)?;
-        read(&member, snapshot.keys, &new.scratch_folder(), stop)?
+        read(&member, snapshot.keys, &new.scratch_folder(), stop)?.0
     } else {
         snapshot_file::open(snapshot.path, snapshot.identities, snapshot.check_hash)?
     };

@@ -16,6 +16,7 @@ use crate::offline::{self, Purpose};
 use crate::{Attachments, SnapshotError};
 use etcd_base::files::{self, AsOwner, Reading, Resolved};
 use etcd_consensus::{self as consensus, ConsensusError};
+use etcd_lifecycle::history::HistoryId;
 use etcd_state::{Machine, Reader};
 use etcd_storage::StorageError;
 use etcd_storage::datadir::StoppedMember;
@@ -96,17 +97,21 @@ impl MemberCopy {
     }
 }
 
-/// Reads a stopped member as a snapshot. It needs the unused name `folder`, and room beside it.
+/// Reads a stopped member as a snapshot, and the history that it has committed. It needs the unused
+/// name `folder`, and room beside it.
 pub fn read(
     member: &StoppedMember,
     keys: &MasterKeys,
     folder: &Path,
     stop: &AtomicBool,
-) -> Result<Contents, SnapshotError> {
+) -> Result<(Contents, Option<HistoryId>), SnapshotError> {
     let dir = files::parent(folder);
     let mut file = ScratchFile::create(dir).map_err(StorageError::io("create a file in", dir))?;
-    MemberCopy::new(member, keys, folder, false)?.export(&mut file, folder, stop)?;
-    Contents::read(file, folder, true)
+    let copy = MemberCopy::new(member, keys, folder, false)?;
+    copy.export(&mut file, folder, stop)?;
+    let history = copy.reader.members().history();
+    drop(copy);
+    Ok((Contents::read(file, folder, true)?, history))
 }
 
 /// Writes a snapshot of a state that nothing changes meanwhile; `path` is used in error messages.

@@ -89,7 +89,7 @@ fn next_step(facts: &Facts) -> Rule<Step> {
 /// Ends the refusal of a founder that has only the first entry, which each founder writes by itself.
 fn bootstrap_again(facts: &Facts, lost: Identity) -> Rule<()> {
     match former_store::judge(facts, lost)? {
-        Verdict::Refused => Continue(()),
+        Verdict::Refused | Verdict::Unlisted => Continue(()),
         Verdict::Undecided(wait) => Break(Step::Wait(wait)),
         Verdict::Dispensable => match first_start(facts, false)? {
             step @ Step::Bootstrap { identity, .. } if identity == lost => Break(step),

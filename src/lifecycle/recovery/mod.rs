@@ -22,6 +22,9 @@ pub struct RecoveryFacts {
     pub survey: Survey<Standing>,
     /// How far this machine's store reaches, and its members, if it was read.
     pub stored: Option<(Position, Vec<ListedMember>)>,
+    /// The history that the log of this machine's store has committed. The store goes by another ID
+    /// if it has heard one before a reverted leader named the history again.
+    pub committed: Option<HistoryId>,
     /// `None` to recover from this machine's store.
     pub backup: Option<Position>,
     /// The members that the backup lists; none for an archive.
@@ -189,7 +192,8 @@ impl RecoveryFacts {
     /// The histories that this machine has belonged to, the present one first.
     fn former_histories(&self) -> impl Iterator<Item = HistoryId> {
         let stored = self.start.contents.data().into_iter().flat_map(Store::histories);
-        stored.filter_map(History::id).chain(self.start.remembered().and_then(|file| file.history))
+        let remembered = self.start.remembered().and_then(|file| file.history);
+        stored.filter_map(History::id).chain(self.committed).chain(remembered)
     }
 }
 

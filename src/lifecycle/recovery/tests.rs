@@ -140,6 +140,7 @@ impl Day {
                 Stopped(length) => Some((position(length), members())),
                 _ => None,
             },
+            committed: None,
             backup: self.backup.map(position),
             backup_members: self.backup.iter().flat_map(|_| 1..=4).collect(),
             is_repeated: false,
@@ -254,6 +255,7 @@ fn a_repeated_run_acts_once_and_a_later_one_remembers_the_earlier_histories() {
     let mut record = old_record(1);
     for round in 100..140 {
         let mut facts = RecoveryFacts {
+            committed: None,
             start: machine(&record, true),
             survey: Survey { views: vec![view(&record, vec![listed(1)], 5)], failures: Vec::new() },
             stored: None,

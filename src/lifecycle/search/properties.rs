@@ -156,9 +156,10 @@ impl World {
         !log.has_write && is_kept && self.acknowledged == log.line
     }
 
-    /// A member that was added on the other side of a split has never been asked for the write.
+    /// A member that was added or promoted on the other side of a split has never been asked for the
+    /// write, so the write would be lost even if that member had kept its store.
     fn may_have_forgotten_the_write(&self, id: MemberId) -> bool {
-        let knows_member = |log: &Log| log.seat(id).is_some() || log.removed.contains(&id);
+        let knows_member = |log: &Log| log.voters().any(|it| it == id) || log.removed.contains(&id);
         let has_write = |log: &&Log| log.has_write && log.line == self.acknowledged;
         self.forgetful.contains(&id) && self.logs().filter(has_write).any(knows_member)
     }

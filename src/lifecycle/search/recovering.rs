@@ -19,6 +19,7 @@ impl World {
             start: self.facts(machine),
             survey: self.standings(self.all().without(machine), reached),
             stored: Some((Position::default(), listed(&log))),
+            committed: log.history,
             backup: None,
             backup_members: Vec::new(),
             is_repeated: false,

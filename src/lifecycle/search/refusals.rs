@@ -1,7 +1,9 @@
 //! Machines whose start waits or is refused, and what such a refusal must protect.
 
+use std::ptr;
+
 use super::properties::{Checked, Violation};
-use super::world::{Bug, Disk, Group, Setup, World};
+use super::world::{Bug, Disk, Group, Log, Setup, World};
 use crate::Starting;
 use crate::history::History;
 use etcd_base::types::ids::MemberId;
@@ -62,8 +64,15 @@ impl World {
     }
 
     fn has_needless_refusal(&self) -> bool {
-        // A member that no store lists has to be added first, as in etcd.
-        let is_listed = |member: &MemberId| self.logs().any(|log| log.seat(*member).is_some());
+        // A member that no store lists has to be added first, as in etcd. A refused store never runs,
+        // so its list does not count.
+        let is_refused = |log: &Log| {
+            let refused = self.all().iter().filter(|it| self.refused(*it).is_some());
+            refused.filter_map(|it| self.machines[it].disk.log()).any(|it| ptr::eq(it, log))
+        };
+        let is_listed = |member: &MemberId| {
+            self.logs().any(|log| log.seat(*member).is_some() && !is_refused(log))
+        };
         let mut refused =
             self.all().iter().filter_map(|machine| self.refused(machine)).filter(is_listed);
         refused.any(|member| !self.all().iter().any(|other| self.is_protected_from(other, member)))

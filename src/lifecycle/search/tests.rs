@@ -250,6 +250,51 @@ fn a_member_that_joined_after_a_copy_is_not_blamed_for_a_write_of_that_copy() {
     }
 }
 
+#[test]
+fn a_wiped_member_whose_id_no_data_knows_any_more_does_not_wait_for_ever() {
+    let rejoin = |machine| Event::Rejoin(machine, Grain::Coarse);
+    let rejoin_is_forgotten = [
+        gather(0b011),
+        strike(Accident::Recover, 0),
+        gather(0b011),
+        rejoin(1),
+        strike(Accident::Wipe, 1),
+        gather(0b011),
+        strike(Accident::Wipe, 0),
+    ];
+    let mut world = after(World::new(Setup::Flags, 3), &rejoin_is_forgotten);
+    world.play(gather(0b101)).unwrap();
+    assert_eq!(world.find_way_back(), Ok(()));
+
+    let removal_is_forgotten = [
+        strike(Accident::Wipe, 0),
+        gather(0b111),
+        strike(Accident::Recover, 1),
+        gather(0b110),
+        rejoin(2),
+        strike(Accident::Recover, 2),
+        gather(0b110),
+        rejoin(1),
+    ];
+    let world = after(World::of_go_etcd(Setup::Flags, 3), &removal_is_forgotten);
+    assert_eq!(world.find_way_back(), Ok(()));
+}
+
+#[test]
+fn a_recovery_also_replaces_the_history_that_a_reverted_leader_has_committed() {
+    let story = [
+        gather(0b001),
+        gather(0b110),
+        strike(Accident::Revert, 1),
+        strike(Accident::Revert, 0),
+        Event::GoWrite(Group(0b011)),
+        gather(0b111),
+        strike(Accident::Recover, 0),
+        gather(0b011),
+    ];
+    assert!(!after(World::of_go_etcd(Setup::Flags, 3), &story).machines[1].runs);
+}
+
 /// Three pods that have a write, after these events.
 fn pods_after(events: &[Event]) -> World {
     let mut world = World::new(Setup::Pods, 3);

@@ -17,6 +17,7 @@ use crate::cert::context::{self, Context};
 use crate::error::CommandError;
 use etcd_base::files::{Account, Resolved, can_read_all, unpinned};
 use etcd_config::Config;
+use etcd_lifecycle::history::HistoryId;
 use etcd_lifecycle::{ListedMember, Position};
 use etcd_snapshot::contents::Contents;
 use etcd_snapshot::encryption::Identities;
@@ -40,6 +41,8 @@ pub(super) struct Data {
     pub(super) position: Position,
     pub(super) members: Vec<ListedMember>,
     pub(super) date: Option<Date>,
+    /// The history that a store has committed. A snapshot file records none.
+    pub(super) history: Option<HistoryId>,
 }
 
 /// The Unix time up to which data reaches.
@@ -159,8 +162,9 @@ impl SourceReader<'_> {
             owner.filter(|_| !(is_hidden(&root.join("member")) || wal_dir.is_some_and(is_hidden)));
         let member = StoppedMember::open(root, wal_dir)?;
         let folder = self.dir.scratch().join("copy");
-        let contents = stopped_member::read(&member, self.keys, &folder, &AtomicBool::new(false))?;
-        Data::of(contents, date_of_store(root, member.wal()?))
+        let (contents, history) =
+            stopped_member::read(&member, self.keys, &folder, &AtomicBool::new(false))?;
+        Ok(Data { history, ..Data::of(contents, date_of_store(root, member.wal()?))? })
     }
 
     /// Restores to a store, since a file would be plaintext.
@@ -224,7 +228,7 @@ impl Data {
         let (term, index) = contents.applied()?;
         let position = Position { term, index, revision: contents.revision()? };
         let members = contents.members()?.into_iter().map(ListedMember::from).collect();
-        Ok(Self { contents, position, members, date })
+        Ok(Self { contents, position, members, date, history: None })
     }
 }
 

@@ -232,6 +232,7 @@ impl Recovery {
             start,
             survey,
             stored: self.stored.as_ref().map(|data| (data.position, data.members.clone())),
+            committed: self.stored.as_ref().and_then(|data| data.history),
             backup: self.backup.as_ref().map(|data| data.position),
             backup_members: self
                 .backup
@@ -485,6 +486,7 @@ impl Recovery {
         let dir = layout.dir();
         let installation = self.machine.as_written();
         let mut advice = Vec::new();
+        let rejoins_by_itself = self.config.cluster.auto_rejoin && !self.has_moved;
         let names: Vec<String> = plan.removed.iter().map(ListedMember::label).collect();
         let names =
             if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
@@ -506,9 +508,22 @@ impl Recovery {
                 _ => ("", Advice::Rejoin),
             };
             let rejoin = rejoin.command(&others).unwrap_or_else(|| rejoin.instruction(&others));
-            advice.push(format!("on each former member that still exists{names}{how}:\n{rejoin}"));
+            if rejoins_by_itself {
+                advice.push(format!(
+                    "start the former members{names}; those that have lost their data rejoin by \
+                     themselves"
+                ));
+                advice.push(format!("only on a former member that still has data:\n{rejoin}"));
+            } else {
+                advice.push(format!(
+                    "on each former member that still exists{names}{how}:\n{rejoin}"
+                ));
+            }
         }
-        if matches!(installation.certificates(), Certificates::Ours(_)) && layout.issuer().exists()
+        // Members that rejoin by themselves need no token, and their issuer may be a service apart.
+        if matches!(installation.certificates(), Certificates::Ours(_))
+            && layout.issuer().exists()
+            && (layout.has_ca() || !rejoins_by_itself)
         {
             if !layout.has_ca() {
                 advice.push(format!(
