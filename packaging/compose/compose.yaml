@@ -22,7 +22,7 @@ x-ca: &ca
 x-member: &member
   <<: *container
   restart: unless-stopped
-  environment:
+  environment: &settings
     ETCD_INITIAL_CLUSTER: etcd1=https://etcd1:2380,etcd2=https://etcd2:2380,etcd3=https://etcd3:2380
     ETCD_LISTEN_CLIENT_URLS: https://0.0.0.0:2379
     ETCD_LISTEN_PEER_URLS: https://0.0.0.0:2380
@@ -53,6 +53,10 @@ services:
   etcd2:
     <<: *member
     command: etcd --name=etcd2 --advertise-client-urls=https://etcd2:2379 --initial-advertise-peer-urls=https://etcd2:2380
+    # Only etcd1 bootstraps. Otherwise these two could form an empty cluster beside a restored etcd1.
+    environment: &joining
+      <<: *settings
+      ETCD_INITIAL_CLUSTER_STATE: existing
     ports: ["127.0.0.1:22379:2379"]
     volumes: ["etcd2-data:/var/lib/etcd", "etcd2-pki:/etc/etcd/pki"]
     depends_on:
@@ -63,6 +67,7 @@ services:
   etcd3:
     <<: *member
     command: etcd --name=etcd3 --advertise-client-urls=https://etcd3:2379 --initial-advertise-peer-urls=https://etcd3:2380
+    environment: *joining
     ports: ["127.0.0.1:32379:2379"]
     volumes: ["etcd3-data:/var/lib/etcd", "etcd3-pki:/etc/etcd/pki"]
     depends_on:

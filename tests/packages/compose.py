@@ -57,18 +57,23 @@ def start(name, *more):
     return containers[name]
 
 
-def up():
+def needs_of(name):
+    direct = services[name]["depends_on"].keys()
+    return set(direct).union(*map(needs_of, direct))
+
+
+def up(wanted=frozenset(services)):
     """Starts what does not run, as many at once as their dependencies allow."""
     started = {name for name, container in containers.items() if container.process.poll() is None}
-    while due := [name for name in services if name not in started and services[name]["depends_on"].keys() <= started]:
+    while due := [name for name in sorted(wanted - started) if services[name]["depends_on"].keys() <= started]:
         for name in due:
             for other, dependency in services[name]["depends_on"].items():
                 if dependency["condition"] == "service_completed_successfully":
                     containers[other].wait()
             start(name)
         started.update(due)
-    assert started == services.keys()
-    for name in services.keys() - lasting:
+    assert started >= wanted
+    for name in wanted - set(lasting):
         containers[name].wait()
 
 
@@ -91,10 +96,13 @@ def compose_run(name, command, more_mounts):
     """Runs `command` in place of the service's and under its name, on a terminal at which the operator answers yes."""
     flags = shlex.split(services[name]["command"])[1:]
     assert command[-len(flags) :] == flags, f"the manual does not repeat the flags of {name}"
+    up(needs_of(name))
     mounts, variables = mounts_of(name) | more_mounts, services[name]["environment"]
     keyboard, terminal = os.openpty()
     os.write(keyboard, b"y\n")
-    Container(image, command, volumes=mounts, variables=variables, network=name, stdin=terminal).wait()
+    container = Container(image, command, volumes=mounts, variables=variables, network=name, stdin=terminal)
+    container.wait()
+    assert "rejoin by themselves" in container.output() and "etcd cert" not in container.output(), container.output()
     os.close(keyboard)
     os.close(terminal)
 
@@ -240,6 +248,15 @@ def restores_a_snapshot():
     check_output("deploy/containers.md#restore-a-snapshot")
 
 
+def restores_a_snapshot_on_a_new_host():
+    for name in lasting:
+        containers[name].stop()
+    for volume in list(volumes):
+        shutil.rmtree(volumes.pop(volume))
+    follow("Restore a snapshot")
+    all_are_back()
+
+
 make_network()
 try:
     starts_with_mutual_tls()
@@ -248,6 +265,7 @@ try:
     recovers_from_the_survivor()
     survives_a_forced_start()
     restores_a_snapshot()
+    restores_a_snapshot_on_a_new_host()
 except AssertionError:
     for name in lasting:
         if name in containers:
