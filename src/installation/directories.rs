@@ -10,7 +10,7 @@ use std::process::Command;
 
 use crate::ServiceUser;
 use crate::route::resolve;
-use crate::service_user::is_packages_user;
+use crate::service_user::{PACKAGES_USER, is_packages_user};
 use etcd_base::files::parent;
 use etcd_base::types::go_formats::io_error;
 use etcd_base::types::pki_files::DEFAULT_DIR as PKI;
@@ -61,6 +61,20 @@ pub fn prepare_directories(unit: &str, user: &ServiceUser) -> Vec<String> {
         Some(format!("cannot give {dir} to the user {}: {error}", user.name))
     });
     errors.collect()
+}
+
+/// Creates the package's directories for certificates again, if somebody has deleted them. It does
+/// nothing where the package has not created its users.
+pub fn restore_pki_directories() -> Result<(), String> {
+    let Ok(issuer) = ServiceUser::named(Some("etcd-issuer"), None) else { return Ok(()) };
+    let member = ServiceUser::named(Some(PACKAGES_USER), None)?;
+    for (dir, user) in [(PKI, member), (ISSUER_PKI, issuer)] {
+        if is_missing(dir.as_ref()) {
+            let created = prepare(dir.as_ref(), &user);
+            created.map_err(|error| format!("cannot create {dir}: {}", io_error(&error)))?;
+        }
+    }
+    Ok(())
 }
 
 fn prepare(dir: &Path, user: &ServiceUser) -> io::Result<()> {

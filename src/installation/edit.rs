@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use crate::{Installation, YamlLines, YamlValue};
+use crate::{Installation, YamlLines, YamlValue, raw_text};
 use etcd_config::{UnitSettings, yaml_value};
 
 /// The flag name of a setting, and its new value. `None` restores the default.
@@ -15,7 +15,14 @@ pub type Change<'a> = (&'a str, Option<&'a str>);
 pub struct Edit {
     pub path: PathBuf,
     pub syntax: Syntax,
+    /// It may have stand-ins for bytes that are not UTF-8; write [`Self::contents`].
     pub text: String,
+}
+
+impl Edit {
+    pub fn contents(&self) -> Vec<u8> {
+        raw_text::encode(&self.text)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -149,9 +156,10 @@ impl Editor<'_> {
         if let Some(edit) = self.edits.iter().find(|edit| edit.path == path) {
             return Ok(edit.text.clone());
         }
-        match etcd_base::files::read_to_string(path) {
+        match etcd_base::files::read(path) {
+            Ok(bytes) => Ok(raw_text::decode(&bytes)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
-            text => text.map_err(|source| EditError::Read { path: path.to_owned(), source }),
+            Err(source) => Err(EditError::Read { path: path.to_owned(), source }),
         }
     }
 

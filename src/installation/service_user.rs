@@ -16,7 +16,7 @@ use rustix::thread::{
 };
 
 /// The user that the packages create for the member.
-const PACKAGES_USER: &str = "etcd";
+pub(crate) const PACKAGES_USER: &str = "etcd";
 
 #[derive(Clone, Debug)]
 pub struct ServiceUser {

@@ -71,6 +71,15 @@ fn a_setting_is_changed_and_removed_in_the_file_that_has_it() {
 }
 
 #[test]
+fn a_comment_in_another_encoding_stays_as_it_is() {
+    const GBK: &[u8] = b"# \xc5\xe4\xd6\xc3\nETCD_NAME=a\n";
+    let dir = install("EnvironmentFile=CONF\nExecStart=/bin/etcd", "");
+    fs::write(dir.path().join("etcd.conf"), GBK).unwrap();
+    let edits = service(&dir).edits(&[(QUOTA, Some("7"))]).unwrap();
+    assert_eq!(edits[0].contents(), [GBK, b"ETCD_QUOTA_BACKEND_BYTES=\"7\"\n"].concat());
+}
+
+#[test]
 fn no_command_is_guessed() {
     let set = Advice::Set { name: QUOTA, value: "1".to_owned() };
     let script = service(&install("ExecStart=/opt/start-etcd", ""));

@@ -8,7 +8,7 @@ use crate::args::Args;
 use crate::cert::context::{self, Context};
 use crate::error::CommandError;
 use crate::handler::{command, perform_as};
-use crate::machine::{service, systemctl, write_keeping_access};
+use crate::machine::{read_settings, service, systemctl, write_keeping_access};
 use crate::report::Report;
 use etcd_base::args::flags;
 use etcd_base::args::suggest::nearest;
@@ -18,7 +18,7 @@ use etcd_command::guard::DRY_RUN;
 use etcd_config::stack::Layer;
 use etcd_config::{Launch, Loaded, server_flags};
 use etcd_installation::{Advice, Change, Edit, Installation, Syntax};
-use etcd_pki::certs::{Step, read, remove_file};
+use etcd_pki::certs::{Step, remove_file};
 use etcd_storage::datadir::may_hold_data;
 
 flags! { FLAGS + [DRY_RUN, WRITE_OUT, OUTPUT];
@@ -79,7 +79,7 @@ fn apply(changes: &[Change<'_>], args: &Args, context: &Context) -> Result<Repor
     if args.on(&DRY_RUN) {
         let mut paths = Vec::new();
         for edit in &edits {
-            if read(&edit.path)?.as_ref() != Some(&edit.text) {
+            if read_settings(&edit.path)? != Some(edit.contents()) {
                 report.say(format!("The command would edit {}.", edit.path.display()));
                 paths.push(edit.path.display().to_string());
             }
@@ -262,11 +262,11 @@ fn write(
     edits: &[Edit],
     check: impl FnOnce() -> Result<(), CommandError>,
 ) -> Result<Vec<Step>, CommandError> {
-    let mut former: Vec<(&PathBuf, Option<String>)> = Vec::new();
-    let written = edits.iter().map(|Edit { path, text, .. }| {
-        let old = read(path)?;
-        let step = write_keeping_access(path, text)?;
-        former.push((path, old));
+    let mut former: Vec<(&PathBuf, Option<Vec<u8>>)> = Vec::new();
+    let written = edits.iter().map(|edit| {
+        let old = read_settings(&edit.path)?;
+        let step = write_keeping_access(&edit.path, &edit.contents())?;
+        former.push((&edit.path, old));
         Ok(step)
     });
     let result = written.collect::<Result<_, _>>().and_then(|steps| check().map(|()| steps));

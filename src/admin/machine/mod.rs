@@ -25,6 +25,7 @@ pub(crate) mod voters;
 mod waiting;
 
 use std::ffi::OsString;
+use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -37,7 +38,7 @@ use etcd_cluster::startup::stored_identity;
 use etcd_config::stack::Layer;
 use etcd_config::{Config, Launch, Loaded};
 use etcd_installation::{Advice, Certificates, Change, Edit, Installation, Syntax};
-use etcd_pki::certs::{Action, Layout, Side, Step, read};
+use etcd_pki::certs::{Action, CertError, Layout, Side, Step, read};
 use settings::{DATA_DIR, NEAR_QUOTA, STANDBY, Settings};
 
 pub(crate) struct Machine {
@@ -240,7 +241,7 @@ impl Machine {
         force: bool,
     ) -> Result<Vec<Step>, CommandError> {
         let files = self.edits(settings, command, force)?;
-        let steps = files.iter().map(|edit| write_keeping_access(&edit.path, &edit.text));
+        let steps = files.iter().map(|edit| write_keeping_access(&edit.path, &edit.contents()));
         let steps = steps.collect::<Result<_, _>>()?;
         if self.is_managed() && files.iter().any(|edit| edit.path != self.file) {
             systemctl::reload_units()?;
@@ -363,14 +364,23 @@ fn cannot_write(path: &Path, error: &std::io::Error) -> CommandError {
     CommandError::Failed(format!("cannot write {}: {error}", path.display()))
 }
 
+/// The bytes of a file with settings, whose comments may be in any encoding; `None` if it is missing.
+pub(crate) fn read_settings(path: &Path) -> Result<Option<Vec<u8>>, CommandError> {
+    match etcd_base::files::read(path) {
+        Ok(bytes) => Ok(Some(bytes)),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(source) => Err(CertError::Read { path: path.to_owned(), source }.into()),
+    }
+}
+
 /// Replaces a file, which keeps its mode and owner since it may hold secrets.
-pub(crate) fn write_keeping_access(path: &Path, text: &str) -> Result<Step, CommandError> {
+pub(crate) fn write_keeping_access(path: &Path, contents: &[u8]) -> Result<Step, CommandError> {
     let step = |action| Step {
         path: path.to_owned(),
         action,
         what: "the server's configuration".to_owned(),
     };
-    if read(path)?.is_some_and(|existing| existing == text) {
+    if read_settings(path)?.is_some_and(|existing| existing == contents) {
         return Ok(step(Action::Kept));
     }
     std::fs::create_dir_all(parent(path)).map_err(|error| cannot_write(path, &error))?;
@@ -380,12 +390,7 @@ pub(crate) fn write_keeping_access(path: &Path, text: &str) -> Result<Step, Comm
         mode: existing.as_ref().map_or(0o644, |found| found.mode() & 0o777),
         owner: owner.map(|found| (found.uid(), found.gid())),
     };
-    let file = Replacement {
-        path,
-        temporary: path.with_extension("tmp"),
-        contents: text.as_bytes(),
-        access,
-    };
+    let file = Replacement { path, temporary: path.with_extension("tmp"), contents, access };
     replace(&[file], |_| {}).map_err(|error| cannot_write(path, &error.source))?;
     Ok(step(if existing.is_some() { Action::Replaced } else { Action::Made }))
 }

@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 
 use crate::error::CommandError;
 use crate::machine::settings::Settings;
-use crate::machine::{Machine, systemctl, write_keeping_access};
+use crate::machine::{Machine, read_settings, systemctl, write_keeping_access};
 use crate::report::Report;
 use etcd_config::policy::Item;
 use etcd_config::{AuditOutput, Policy, Service};
-use etcd_pki::certs::{Step, read};
+use etcd_pki::certs::Step;
 
 const COMPACTION_MODE: &str = "auto-compaction-mode";
 /// The package's unit may write there.
@@ -166,10 +166,12 @@ impl Adoption {
         if self.backups.is_empty() {
             return Ok(None);
         }
-        let existing = read(&self.backup_file)?.unwrap_or_default();
-        let added = self.backups.iter().map(|(name, value)| format!("{name}={value}"));
-        let lines: Vec<String> = existing.lines().map(str::to_owned).chain(added).collect();
-        let step = write_keeping_access(&self.backup_file, &(lines.join("\n") + "\n"))?;
+        let mut contents = read_settings(&self.backup_file)?.unwrap_or_default();
+        contents.extend(contents.last().filter(|last| **last != b'\n').map(|_| b'\n'));
+        for (name, value) in &self.backups {
+            contents.extend(format!("{name}={value}\n").bytes());
+        }
+        let step = write_keeping_access(&self.backup_file, &contents)?;
         if machine.is_managed() {
             systemctl::reload_units()?;
         }

@@ -173,7 +173,7 @@ impl Saved {
         if carried.has_secrets {
             write_all(&[New::private(VARIABLES_FILE.as_ref(), &carried.variables, None)])?;
         } else {
-            write_keeping_access(VARIABLES_FILE.as_ref(), &carried.variables)?;
+            write_keeping_access(VARIABLES_FILE.as_ref(), carried.variables.as_bytes())?;
         }
         run(PREPARE_TIMERS, &["taken-over"])?;
         systemctl::reload_units()
