@@ -44,6 +44,8 @@ pub struct Plan {
     pub changes: Vec<String>,
     /// Each harm has its cause and the safe next step. A harm that cannot be ruled out counts.
     pub harms: Vec<(Harm, String)>,
+    /// The harms of which a script for a release before 0.17.0 only gets a warning.
+    pub tolerated: Vec<Harm>,
 }
 
 /// What the operator has agreed to on the command line.
@@ -52,6 +54,8 @@ pub struct Consent {
     pub dry_run: bool,
     pub yes: bool,
     pub accepted: Vec<Harm>,
+    /// Whether releases before 0.17.0, which asked for no consent, had the command under this name.
+    pub predates_guard: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,7 +84,9 @@ impl Consent {
             known.ok_or(GuardError::UnknownHarm(name))
         };
         let accepted = values.get(&ACCEPT_LOSS).into_iter().map(harm).collect::<Result<_, _>>()?;
-        Ok(Self { dry_run: values.get(&DRY_RUN), yes: values.get(&YES), accepted })
+        let dry_run = values.get(&DRY_RUN);
+        let yes = values.get(&YES);
+        Ok(Self { dry_run, yes, accepted, predates_guard: false })
     }
 }
 
@@ -93,11 +99,30 @@ impl Plan {
         self.harms.push((harm, cause.into()));
     }
 
+    /// Adds a harm that the command could cause before it had a guard, and that is not seen to cost
+    /// a live cluster its quorum.
+    pub fn tolerable_harm(&mut self, harm: Harm, cause: impl Into<String>) {
+        self.harm(harm, cause);
+        self.tolerated.push(harm);
+    }
+
     pub fn text(&self) -> String {
         let heading = (!self.changes.is_empty()).then(|| "The command would:".to_owned());
         let changes = self.changes.iter().map(|change| format!("  - {change}"));
         let harms = self.harms.iter().map(|(harm, why)| format!("Loss of {}: {why}", harm.name()));
         heading.into_iter().chain(changes).chain(harms).collect::<Vec<_>>().join("\n")
+    }
+
+    /// The text, and the flag that accepts its harms unless a cause names that flag.
+    fn refusal(&self) -> String {
+        let harms: BTreeSet<Harm> = self.harms.iter().map(|(harm, _)| *harm).collect();
+        let names = Vec::from_iter(harms.into_iter().map(Harm::name)).join(",");
+        let text = self.text();
+        let flag = format!("--{}={names}", ACCEPT_LOSS.name);
+        if text.contains(&flag) {
+            return text;
+        }
+        format!("{text}\nTo accept the loss instead, repeat the command with {flag}.")
     }
 
     pub fn json(&self) -> Value {
@@ -108,10 +133,13 @@ impl Plan {
     /// A harmless plan needs no consent. A dry run fails where the same call in a script would.
     pub fn decide(&self, consent: &Consent) -> Result<Decision, GuardError> {
         let harms = self.harms.iter().map(|(harm, _)| *harm);
-        let open: BTreeSet<Harm> = harms.filter(|it| !consent.accepted.contains(it)).collect();
+        let mut open: BTreeSet<Harm> = harms.filter(|it| !consent.accepted.contains(it)).collect();
         let may_prompt = !consent.dry_run && !consent.yes && stdin().is_terminal();
+        if consent.predates_guard && !consent.yes && !may_prompt {
+            open.retain(|harm| !self.tolerated.contains(harm));
+        }
         if !open.is_empty() && !may_prompt {
-            return Err(GuardError::Refused(self.text()));
+            return Err(GuardError::Refused(self.refusal()));
         }
         if consent.dry_run {
             return Ok(Decision::DryRun);
@@ -146,6 +174,7 @@ mod tests {
             dry_run,
             yes: true,
             accepted: accepted.to_vec(),
+            predates_guard: true,
         };
         let mut plan = Plan::default();
         plan.change("remove db2");
@@ -153,8 +182,26 @@ mod tests {
         plan.harm(Harm::Quorum, "db3 is down");
         for (dry_run, decision) in [(false, Decision::Proceed), (true, Decision::DryRun)] {
             let refusal = plan.decide(&consent(dry_run, &[Harm::Data])).unwrap_err().to_string();
-            assert!(refusal.contains("db3 is down") && !refusal.contains("--"), "{refusal}");
+            assert!(refusal.contains("db3 is down"), "{refusal}");
+            assert!(refusal.ends_with("with --accept-loss=quorum."), "{refusal}");
             assert_eq!(plan.decide(&consent(dry_run, &[Harm::Quorum])).unwrap(), decision);
         }
+    }
+
+    #[test]
+    fn only_a_script_from_before_the_guard_needs_no_consent_for_a_tolerable_harm() {
+        let script = |predates_guard, yes| Consent {
+            dry_run: true,
+            yes,
+            predates_guard,
+            accepted: Vec::new(),
+        };
+        let mut plan = Plan::default();
+        plan.tolerable_harm(Harm::Data, "db1 has keys");
+        assert!(plan.decide(&script(true, false)).is_ok());
+        assert!(plan.decide(&script(true, true)).is_err());
+        assert!(plan.decide(&script(false, false)).is_err());
+        plan.harm(Harm::Quorum, "db3 is down");
+        assert!(plan.decide(&script(true, false)).is_err());
     }
 }

@@ -17,8 +17,9 @@ use etcd_base::types::hash::sha256;
 use etcd_base::types::pki_files::DEFAULT_DIR;
 use etcd_base::types::shell::{shell_path, shell_word};
 use etcd_base::types::url::Url;
+use etcd_command::guard::DRY_RUN;
 use etcd_command::runtime;
-use etcd_installation::{CertTask, Installation, RotationStep};
+use etcd_installation::{CertTask, Installation, RotationStep, restore_pki_directories};
 use etcd_pki::certs::{
     CertError, CertificateInfo, Files, Layout, Lifetimes, Owner, Purpose,
     make_dir as make_cert_dir, read,
@@ -117,6 +118,16 @@ pub(crate) fn make_dir(layout: &Layout, dir: &Path) -> Result<Option<Owner>, Com
 /// Makes a path absolute, because it is printed in commands that may be run elsewhere.
 pub(crate) fn absolute(path: &str) -> Result<PathBuf, CommandError> {
     std::path::absolute(path).map_err(|error| CommandError::Failed(format!("{path}: {error}")))
+}
+
+/// Comes before CA keys arrive. Without the issuer's directory, they would land in the server's.
+pub(crate) fn restore_package_directories(args: &Args) -> Result<(), CommandError> {
+    let layout = layout(args)?;
+    let is_dry_run = args.declares(&DRY_RUN) && args.on(&DRY_RUN);
+    if is_default_dir(&layout) && rustix::process::geteuid().is_root() && !is_dry_run {
+        restore_pki_directories().map_err(CommandError::Failed)?;
+    }
+    Ok(())
 }
 
 pub(crate) fn is_default_dir(layout: &Layout) -> bool {

@@ -69,6 +69,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         return Err(saved::interrupted());
     }
     if token.is_some() {
+        context::restore_package_directories(args)?;
         refuse_other_member(token.as_ref(), args, context)?;
     }
     Member::plan(token, args, context)?.rejoin()

@@ -158,7 +158,10 @@ fn a_node_with_data_gets_a_name_and_an_address_and_a_started_one_joins_it_by_for
         assert_refused(&refusal, "has keys up to revision");
         assert!(!refusal.stderr.contains("--force"), "{}", refusal.stderr);
     }
-    let joined = second.enter("cert join --force --accept-loss=data", &token).good();
+    assert_refused(&second.enter("join --force", &token), "with --accept-loss=data");
+    // A script for 0.15.1 gets a warning.
+    let joined = second.enter("cert join --force", &token).good();
+    assert!(joined.stderr.contains("has keys up to revision"), "{}", joined.stderr);
     assert!(joined.stderr.contains("previous etcd data is kept in"), "{}", joined.stderr);
     second.start();
     second.wait_for_voters(2);

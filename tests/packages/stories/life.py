@@ -196,7 +196,11 @@ def lose_first_machine(lab: Lab, new: Machine) -> None:
     eventually(db2.says, "serving*issuer not reachable: 10.0.0.5:2382*")
     db3.fails("etcd cert status", "https://10.0.0.5:2382")
     db3.run("etcd cert revoke db1 | grep 'member certificate for .host1'")
+    # Somebody has cleaned up the machine for its new use.
+    new.run("rm -r /etc/etcd/pki /etc/etcd/pki-issuer")
     replace_db1(new, db3)
+    new.run("test -f /etc/etcd/pki-issuer/ca/client-ca.key")
+    new.fails("runuser -u etcd -- cat /etc/etcd/pki/ca/client-ca.key")
     lab.is_whole(db2, db3, new)
     eventually(knows_issuers, db2, [db2, db3, new])
     for host in (db2, db3, new):

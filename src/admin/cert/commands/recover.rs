@@ -71,6 +71,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     };
     let key = Key::read(path.as_ref())?;
     let key = key.ok_or_else(|| CommandError::Failed(format!("{path}: there is no such file")))?;
+    context::restore_package_directories(args)?;
     let layout = context::layout(args)?;
     let SavedTrust { certificates: more, lists } = read_trusted(args)?;
     let issuers = context::issuers(args.list(&ISSUER), format!("https://127.0.0.1:{PORT}"))?;

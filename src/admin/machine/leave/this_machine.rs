@@ -83,6 +83,8 @@ impl Departure<'_> {
                 "no service was stopped; stop `etcd` and `etcd cert serve` if they still run",
             );
         }
+        // An issuer that still runs must finish its write first, or it would create the directory again.
+        let _lock = Pki::lock(layout.clone(), unix_time());
         let keys = own.iter().flat_map(|files| [files.key.clone(), files.bundle()]);
         delete(
             [layout.ca_dir(), transition::directory(layout.dir())].into_iter().chain(keys),

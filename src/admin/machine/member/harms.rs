@@ -6,7 +6,7 @@ use crate::error::CommandError;
 use crate::machine::voters::{Voters, member_file, names};
 use etcd_base::types::url::Url;
 use etcd_cluster::startup::{is_sole_member, peer_credentials, standings, stored_identity};
-use etcd_command::guard::Harm;
+use etcd_command::guard::{Harm, Plan};
 use etcd_config::Config;
 use etcd_installation::{Advice, CertTask};
 use etcd_lifecycle::origin::Origin;
@@ -20,8 +20,24 @@ pub(super) struct Loss {
     pub(super) harm: Harm,
     /// Whether it votes in a cluster that has a quorum.
     pub(super) is_live: bool,
+    /// Whether that quorum needs its vote.
+    is_needed: bool,
     /// The state of the cluster, and the safe next step.
     pub(super) explanation: String,
+}
+
+impl Loss {
+    fn unseen(harm: Harm, explanation: String) -> Self {
+        Self { harm, is_live: false, is_needed: false, explanation }
+    }
+
+    pub(super) fn add_to(&self, plan: &mut Plan) {
+        if self.is_needed {
+            plan.harm(self.harm, &self.explanation);
+        } else {
+            plan.tolerable_harm(self.harm, &self.explanation);
+        }
+    }
 }
 
 impl Member<'_> {
@@ -31,7 +47,7 @@ impl Member<'_> {
             return Ok(vote);
         }
         let keys = sole_store::loss(&self.present, &self.machine.as_written())?;
-        Ok(keys.map(|explanation| Loss { harm: Harm::Data, is_live: false, explanation }))
+        Ok(keys.map(|explanation| Loss::unseen(Harm::Data, explanation)))
     }
 
     /// `None` for a machine that is new, has run alone, is a learner, or was removed.
@@ -50,11 +66,9 @@ impl Member<'_> {
                  need this member for a quorum. Start those members, or see `etcdctl doctor`.",
                 config.member.name
             );
-            return Ok((size > 1 && !self.has_left()).then_some(Loss {
-                harm: Harm::Quorum,
-                is_live: false,
-                explanation,
-            }));
+            return Ok(
+                (size > 1 && !self.has_left()).then_some(Loss::unseen(Harm::Quorum, explanation))
+            );
         };
         let own = voters.all().find(|member| member.id == id);
         let Some(own) = own.filter(|_| voters.members.len() > 1) else { return Ok(None) };
@@ -71,7 +85,9 @@ impl Member<'_> {
                 .unwrap_or_default(),
             Advice::Leave { member: name.clone() }.instruction(&self.machine.installation),
         );
-        Ok(Some(Loss { harm: Harm::Quorum, is_live, explanation }))
+        let others = voters.up().filter(|member| member.id != id).count();
+        let is_needed = is_live && 2 * others <= voters.all().count();
+        Ok(Some(Loss { harm: Harm::Quorum, is_live, is_needed, explanation }))
     }
 
     /// Whether the key of the peer certificate was deleted, or the certificate revoked.

@@ -340,7 +340,7 @@ impl<'a> Member<'a> {
         if self.args.on(&FORCE) {
             plan.change("move the local CA keys and data aside, if they belong to another cluster");
             if let Some(loss) = loss {
-                plan.harm(loss.harm, &loss.explanation);
+                loss.add_to(&mut plan);
             }
         }
         self.plan_settings(&mut plan)?;

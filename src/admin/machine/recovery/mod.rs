@@ -93,6 +93,9 @@ const MAX_BUMP: i64 = 1_000_000_000_000_000;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 fn machine(source: &Source, args: &Args, context: &Context) -> Result<Machine, CommandError> {
+    if args.is_given(&ROOT_KEY) {
+        context::restore_package_directories(args)?;
+    }
     let layout = context::readable_layout(args)?;
     let file = args.get(&CONFIG_FILE);
     if args.is_given(&ROOT_KEY) {

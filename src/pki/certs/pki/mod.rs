@@ -157,6 +157,10 @@ impl Pki {
             _ => to_error(source),
         })?;
         lock.lock().map_err(to_error)?;
+        // `etcd leave` may have deleted the directory meanwhile, and a write would create it again.
+        if !ca.is_dir() {
+            return Err(no_ca(&layout, ca));
+        }
         let owner = Owner::of(layout.dir())?;
         let ca_owner = Owner::of(&ca)?;
         let cas = layout.of_issuer();

@@ -109,6 +109,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// `etcd init` promises a member even where it writes no settings; `etcd cert init` only certificates.
 fn run_init(args: &Args, context: &Context) -> Result<Report, CommandError> {
+    let args = &args.guarded();
+    context::restore_package_directories(args)?;
     if !args.on(&IF_NEEDED)
         && !configures(args)
         && let Some(report) = takeover::run(None, args, context)?
@@ -145,6 +147,7 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         args.warn_of(&unused, "with --if-needed");
         return first_start::run(args, context);
     }
+    context::restore_package_directories(args)?;
     if configures(args) {
         if let Some(report) = takeover::run(None, args, context)? {
             return Ok(report);

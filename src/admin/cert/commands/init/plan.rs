@@ -7,10 +7,11 @@ use crate::args::Args;
 use crate::cert::context;
 use crate::error::CommandError;
 use crate::flags::{FORCE, NOW, SAN};
+use crate::machine::read_settings;
 use etcd_command::guard::{Harm, Plan};
 use etcd_config::{Config, MemberFile};
 use etcd_installation::{CertTask, RotationStep};
-use etcd_pki::certs::{ADMIN, Layout, Purpose, Side, certificates_in, member_mark, read};
+use etcd_pki::certs::{ADMIN, Layout, Purpose, Side, certificates_in, member_mark};
 
 /// The files that are made or replaced, and what that costs. The settings play no part in it.
 pub(super) fn of_certificates(layout: &Layout, args: &Args) -> Plan {
@@ -37,9 +38,9 @@ pub(super) fn of_certificates(layout: &Layout, args: &Args) -> Plan {
          machine with the CA keys",
         CertTask::RotateCas(RotationStep::Start).command(layout.dir())
     );
-    plan.harm(Harm::Access, access);
+    plan.tolerable_harm(Harm::Access, access);
     if !matches!(member, Ok(Some(file)) if file.others().next().is_none()) {
-        plan.harm(
+        plan.tolerable_harm(
             Harm::Quorum,
             "the other members would reject this member's new certificate, \
             so the cluster would lose a voter",
@@ -73,7 +74,7 @@ pub(super) fn add_settings(
         }
     }
     for edit in machine.edits(settings, "init", force)? {
-        if read(&edit.path)? != Some(edit.text) {
+        if read_settings(&edit.path)? != Some(edit.contents()) {
             plan.change(write(&edit.path));
         }
     }

@@ -37,8 +37,8 @@ share the name, only the client is revoked; `etcd leave` retires the member.
 Revoking a FILE also revokes earlier and later renewals of the certificate. Revoking a SERIAL does
 not. If the holder keeps a valid certificate, the command names it and exits with 1.
 
-You need --accept-loss to revoke this machine's `admin`, or a certificate that the quorum may
-depend on.",
+You need --accept-loss to revoke a certificate that a live quorum needs. On a terminal or with --yes,
+you also need it for this machine's `admin`, and for any peer certificate if no member responds.",
     flags: &[CONFIG_FILE.spec, ENDPOINTS.spec, DRY_RUN.spec, YES.spec, ACCEPT_LOSS.spec],
     example: "cert revoke backup
 cert revoke 59165c9df9e88ebbfc37f119df1acf27",
