@@ -25,6 +25,7 @@ use etcd_archive::names::Time;
 use etcd_archive::store::Store;
 use etcd_base::files;
 use etcd_base::types::go_formats::{io_error, parse_bool};
+use etcd_base::types::shell::{shell_path, shell_word};
 use etcd_command::failure::Failure;
 use etcd_config::{Launch, Service};
 use etcd_installation::{Advice, ClientTask, Installation};
@@ -87,6 +88,8 @@ pub(super) struct Inventory {
     newest: Option<(Duration, String)>,
     /// Whether that is in an archive without a key.
     is_plain_archive: bool,
+    /// The snapshots that are not encrypted.
+    plain_snapshots: Vec<PathBuf>,
     damage: Vec<String>,
     agent_problems: Vec<String>,
     unchecked: Option<String>,
@@ -203,12 +206,15 @@ async fn archive(
     Ok(Inventory {
         newest: last.map(|to| (Time::now().since(to.time), format!("revision {}", to.revision))),
         is_plain_archive: is_encrypted == Some(false),
+        plain_snapshots: Vec::new(),
         damage: catalog.damage,
         agent_problems: problems.unwrap_or_default(),
         unchecked: last.map(|_| {
             format!(
-                "the contents of the objects in {}: check them with `etcdctl archive verify`",
-                store.location()
+                "the contents of the objects in {}: check them with `etcdctl archive verify \
+                 --archive {}`",
+                store.location(),
+                shell_word(store.location())
             )
         }),
     })
@@ -236,8 +242,12 @@ async fn snapshots(
     pki_dir: Option<&Path>,
     deadline: Instant,
 ) -> Result<Inventory, String> {
-    let mut found = Inventory::default();
-    for (time, bytes, path) in blocking(deadline, move || list(&directory)).await.ok_or(LATE)?? {
+    let files = blocking(deadline, move || list(&directory)).await.ok_or(LATE)??;
+    let paths = files.iter().map(|(.., path)| path.clone());
+    let plain_snapshots = paths.filter(|path| path.extension().is_some_and(|it| it == "db"));
+    let mut found =
+        Inventory { plain_snapshots: plain_snapshots.collect(), ..Inventory::default() };
+    for (time, bytes, path) in files {
         let name = path.display().to_string();
         let pki_dir = pki_dir.map(Path::to_owned);
         let verify = move || {
@@ -255,7 +265,9 @@ async fn snapshots(
             }
             None | Some(Err(SnapshotError::Open { .. })) => {
                 found.unchecked = Some(format!(
-                    "whether {name} is intact: check the file with `etcdutl snapshot status`"
+                    "whether {name} is intact: check the file with `etcdutl snapshot status {}{}`",
+                    shell_word(&name),
+                    if name.ends_with(".age") { " --identity FILE" } else { "" }
                 ));
             }
             Some(Err(error)) => {
@@ -360,6 +372,9 @@ fn check_own(facts: &Facts, report: &mut Report) -> Option<bool> {
         if is_exposed(found) && (is_on || source.is_fresh(found)) {
             report.add(plain_archive(survey, source));
         }
+        if is_encrypted && found.newest.as_ref().is_some_and(|(_, name)| name.ends_with(".age")) {
+            report.add_all(plain_snapshots(&name, found));
+        }
         if is_on && is_encrypted && source.timer.lacks_key {
             report.add(missing_key(survey, &name, found));
         } else if is_on && !source.is_expected && !is_first_due && found.newest.is_none() {
@@ -438,6 +453,19 @@ fn missing_key(survey: &Survey, directory: &str, found: &Inventory) -> Finding {
             "Alternatively, edit /etc/etcd/backup.conf: set BACKUP_ENCRYPT_TO to \
             an existing key, or set BACKUP_PLAINTEXT=true.",
         )
+}
+
+fn plain_snapshots(directory: &str, found: &Inventory) -> Option<Finding> {
+    let files: Vec<String> = found.plain_snapshots.iter().map(|path| shell_path(path)).collect();
+    (!files.is_empty()).then(|| {
+        let summary = "The data is encrypted, but earlier backups of it are in plaintext.";
+        Finding::new(Severity::Note, "backup-plaintext", summary)
+            .evidence([format!("snapshots in {directory} that are not encrypted: {}", files.len())])
+            .remedy(
+                "Once you have checked that you can decrypt the newest backup, delete them:",
+                format!("rm {}", files.join(" ")),
+            )
+    })
 }
 
 fn plain_archive(survey: &Survey, source: &Source) -> Finding {

@@ -43,6 +43,10 @@ impl Connection {
         self.has_one_endpoint
     }
 
+    pub(super) fn has_certificate(&self) -> bool {
+        self.credentials.iter().any(|word| word.starts_with(&format!("--{}=", CERT.name)))
+    }
+
     pub(super) fn advice(&self, task: ClientTask) -> Advice {
         Advice::Client { task, flags: self.flags.clone() }
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::judgement::Facts;
 use super::probe::{ISSUER_UP, Port};
-use super::quorum::host;
+use super::quorum::{Presence, host, presence};
 use super::report::Report;
 use super::survey::{Probe, Seen, Survey, name_of};
 use etcd_admin::checklist::{Finding, Severity};
@@ -197,7 +197,14 @@ fn stopped(survey: &Survey, machine: &str, outage: Outage, is_any_up: bool) -> F
                 If the issuer's machine has just left the cluster, this warning clears \
                 within a minute.",
         );
-    if is_any_up {
+    let member = survey.members.iter().find(|member| member.name == machine);
+    if is_any_up && member.is_some_and(|it| presence(survey, it) == Presence::Silent) {
+        // `etcd rejoin` brings the CA keys too, and `etcd join` would refuse a member that is down.
+        finding.advice(format!(
+            "If {machine} was lost or reinstalled, follow the finding about that member, \
+             which also brings its issuer back."
+        ))
+    } else if is_any_up {
         with_ca_keys(
             survey,
             finding,

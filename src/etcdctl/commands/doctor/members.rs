@@ -9,6 +9,7 @@ use super::quorum::{self, no_quorum, presence};
 use super::report::Report;
 use super::survey::{Probe, Seen, Survey};
 use etcd_admin::checklist::{Finding, Severity};
+use etcd_base::types::shell::shell_path;
 use etcd_config::Policy;
 use etcd_config::policy::Item;
 use etcd_installation::{Advice, ClientTask};
@@ -36,7 +37,14 @@ pub(super) fn check(facts: &Facts, needs_repair: bool, report: &mut Report) {
         let tolerance = quorum::check(survey, report);
         absences::check(facts, needs_repair, &tolerance, report);
         if seen.is_empty() && tolerance.has_quorum {
-            report.add(unreached(facts));
+            match flags_to_pass(facts) {
+                Some(flags) => report.unchecked(format!(
+                    "the client ports, which reject a client without these flags: etcdctl doctor \
+                     {flags}"
+                )),
+                None => report.add(unreached(facts)),
+            }
+            report.is_incomplete = true;
         }
     }
     links(survey, &seen, report);
@@ -53,6 +61,18 @@ fn no_response(facts: &Facts, report: &mut Report) {
     "The cluster's fault tolerance is unknown: no known member responds."
         .clone_into(&mut report.headline);
     report.add(unreached(facts));
+}
+
+/// What doctor lacks for a member on this machine that listens, and has certificates of another CA.
+fn flags_to_pass(Facts { survey, service, .. }: &Facts) -> Option<String> {
+    let config = service.as_ref()?.0.config.as_ref()?;
+    let url = config.member.advertise_client_urls.iter().find(|url| url.scheme.is_tls())?;
+    let has_reacted = survey.probes.iter().any(|probe| probe.is_here && probe.has_reacted);
+    let ca = config.client_tls.trusted_ca_file.as_deref();
+    (has_reacted && !survey.connection.has_certificate()).then(|| match ca {
+        Some(ca) => format!("--endpoints={url} --cacert={} --cert=CERT --key=KEY", shell_path(ca)),
+        None => format!("--endpoints={url} --cacert=CA"),
+    })
 }
 
 fn unreached(Facts { survey, joining, .. }: &Facts) -> Finding {

@@ -33,8 +33,10 @@ pub(super) fn path(id: &str) -> String {
         "member-foreign" | "member-moved" | "not-a-member" | "other-cluster" => {
             "unexpected-member.md"
         }
-        "archive-plaintext" | "ca-rotation" | "clients-unverified" | "no-authentication"
-        | "peers-unverified" | "plaintext" | "root-key" | "transition" => "weak-security.md",
+        "archive-plaintext" | "backup-plaintext" | "ca-rotation" | "clients-unverified"
+        | "no-authentication" | "peers-unverified" | "plaintext" | "root-key" | "transition" => {
+            "weak-security.md"
+        }
         "advertises-localhost"
         | "force-new-cluster"
         | "next-pod"

@@ -68,7 +68,7 @@ async fn an_encrypted_member_is_not_saved_in_plaintext_by_default() {
         &operator.loses(&["backup", "no-backup"])["not_checked"],
         "the first backup is taken after the member has started",
     );
-    operator.succeed("etcdutl encryption keygen key");
+    operator.succeed("etcdutl encryption keygen key && etcdctl snapshot save plain.db");
     cluster.stop(0);
     cluster.launch_with(0, &[&format!("--encryption-key={}", operator.path("key").display())]);
     cluster.wait_ready(0).await;
@@ -80,6 +80,9 @@ async fn an_encrypted_member_is_not_saved_in_plaintext_by_default() {
     operator.succeed(&service());
     operator.succeed("etcdutl snapshot status backups/etcd-*Z.db.age --identity backup.identity");
     assert!(finding(&operator.report(), "backup", "").is_none());
+    operator.succeed("touch -d yesterday plain.db && mv plain.db backups/");
+    operator.follow(&operator.finds("backup-plaintext", "plain.db"), "rm ");
+    operator.loses(&["backup-plaintext", "backup"]);
     // An installation from before these settings goes on as it did.
     assert_has(&operator.with_timer("").succeed(&service()), "Snapshot saved");
 }

@@ -214,7 +214,9 @@ fn an_archive_whose_agent_has_stopped() {
     let agent =
         format!("exec {}", advised(&operator.finds("backup", "holds no backup"), "archive run"));
     let mut running = Process::start(&mut operator.shell(&agent));
-    assert_has(&operator.loses(&["backup"])["not_checked"], "archive verify");
+    let unchecked = operator.loses(&["backup"])["not_checked"].to_string();
+    let verify = unchecked.split('`').find(|text| text.contains("archive verify")).unwrap();
+    operator.succeed(&format!("unset ETCDCTL_ARCHIVE; {verify}"));
     running.signal("TERM");
     running.wait_end();
     clock.set(HOUR);

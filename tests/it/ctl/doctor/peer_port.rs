@@ -1,6 +1,7 @@
-//! A peer port with TLS that does not verify certificates.
+//! A peer port with TLS that does not verify certificates, and one that is all that doctor can read.
 
-use super::{Operator, finding};
+use super::{Operator, assert_has, finding};
+use crate::support::cluster::{Cluster, Plan};
 use crate::support::pki::Pki;
 use crate::support::server::{Kind, Server};
 
@@ -25,4 +26,15 @@ fn log_and_doctor_name_a_peer_port_without_a_ca() {
             is_named
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_healthy_member_whose_client_certificate_doctor_lacks_is_only_not_checked() {
+    let cluster = Cluster::start(Plan::of(1).with_mutual_tls().steady()).await;
+    let mut operator = Operator::beside(&cluster, 0);
+    let files = ["ETCDCTL_CACERT", "ETCDCTL_CERT", "ETCDCTL_KEY"];
+    operator.variables.retain(|(name, _)| !files.contains(&name.as_str()));
+    let report = operator.until("the peer port's word", |it| it["members_may_fail"].is_u64());
+    assert_eq!(report["status"], "unknown", "{report}");
+    assert_has(&report["not_checked"], "--cert=CERT --key=KEY");
 }
