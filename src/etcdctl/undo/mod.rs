@@ -7,6 +7,7 @@ mod calls;
 mod deletion;
 mod diff;
 mod earlier;
+mod namespace;
 mod repetition;
 mod write;
 
@@ -19,9 +20,11 @@ use etcd_archive::ArchiveError;
 use etcd_archive::history::{Point, Source, Target};
 use etcd_archive::names::TimelineId;
 use etcd_base::types::range::KeyRange;
+use etcd_base::types::shell::shell_word;
 use etcd_net::client::Client;
 use etcd_proto::mvccpb::KeyValue;
 
+pub(crate) use namespace::Namespace;
 pub(crate) use write::apply;
 
 #[derive(Debug, thiserror::Error)]
@@ -69,6 +72,24 @@ pub(crate) enum UndoError {
          --timeline={timeline}"
     )]
     OtherHistory { timeline: TimelineId, why: &'static str },
+    #[error(
+        "this would bring back the Kubernetes namespace {name} without its objects, and \
+         Kubernetes would delete it again: run `etcdctl undo {root} --kubernetes-namespace {name}`",
+        root = shell_word(root),
+        name = shell_word(name)
+    )]
+    OnlyNamespace { root: String, name: String },
+    #[error(
+        "the cluster's history does not show when Kubernetes began to delete the namespace \
+         {name:?}. Check the name and the prefix. If the history has been compacted, pass --archive \
+         and --to-time with a time before the deletion"
+    )]
+    NamespaceNotInHistory { name: String },
+    #[error(
+        "at revision {revision}, the namespace {name:?} did not exist or was already being \
+         deleted: check the name, or choose an earlier revision or time"
+    )]
+    NamespaceNotActive { name: String, revision: i64 },
 }
 
 /// The client and the options of an undo.
@@ -206,6 +227,9 @@ pub(crate) async fn plan(
     let mistake = repetition::undone_by(undo, &last, newest).await?;
     let undone_by = mistake.as_ref().map(|_| last.number);
     let mut plan = diff::plan(undo, mistake.unwrap_or(last).into_earlier(newest)).await?;
+    if let Some(namespace) = plan.changes.iter().find_map(Namespace::terminating_after) {
+        return Err(namespace.into_advice());
+    }
     // A transaction that also wrote keys is reverted at once, as far as the server's limits allow.
     if plan.changes.iter().any(|change| change.action() != Action::Recreate) {
         plan.changes.iter_mut().for_each(|change| change.written = 0);

@@ -15,7 +15,7 @@ use crate::commands::kv::key_range::bytes;
 use crate::global_flags::{COMMAND_TIMEOUT, WRITE_OUT};
 use crate::progress::Progress;
 use crate::session::{Environment, Session, block_on};
-use crate::undo::{self, Applied, Plan, Reason, Undo, UndoError};
+use crate::undo::{self, Applied, Namespace, Plan, Reason, Undo, UndoError};
 use etcd_base::args::{Parsed, flags};
 use etcd_base::types::range::{KeyRange, UNBOUNDED};
 use etcd_command::Command;
@@ -28,6 +28,8 @@ flags! { FLAGS + [TO_REVISION, TO_TIME, ARCHIVE, IDENTITY, TIMELINE, SCRATCH_DIR
     ALL_KEYS: bool = "all-keys", "undo changes to all keys, instead of one prefix";
     DRY_RUN: bool = "dry-run", "only show what would change";
     FORCE: bool = "force", "overwrite keys that conflict";
+    NAMESPACE: String = "kubernetes-namespace",
+        "bring back this deleted namespace and its objects; the prefix is the API server's, usually /registry/";
     RESTORE_EXPIRED: bool = "restore-expired",
         "also restore keys whose lease expired or was revoked, as keys without a lease";
     YES: bool = "yes", "do not prompt for confirmation", short('y');
@@ -44,7 +46,7 @@ pub(crate) static COMMAND: Command = Command {
                   after the deletion, was deleted and created again, or changes after the preview is a conflict. A\n\
                   key that would be attached to or detached from a live lease, such as a lock, is also a conflict.\n\
                   Conflicting keys are skipped, and the exit code is 1.",
-    example: "undo /config/",
+    example: "undo /config/\nundo /registry/ --kubernetes-namespace shop",
     ..command("undo", "<prefix> [flags]", "Reverts a deletion, or all changes of a prefix")
 };
 
@@ -69,7 +71,8 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let key = if prefix.is_empty() { UNBOUNDED.into() } else { prefix.clone() };
     let probe = RangeRequest { key, count_only: true, ..RangeRequest::default() };
     session.request(session.client.kv().range(probe)).await?;
-    let undo = Undo {
+    let namespace = values.given(&NAMESPACE).map(|name| Namespace::new(&prefix, name));
+    let mut undo = Undo {
         client: session.client.clone().requiring_leader(),
         timeout: values.get(&COMMAND_TIMEOUT),
         range: KeyRange::prefix(prefix.clone()),
@@ -78,7 +81,11 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     };
     let mut progress = Progress::new();
     progress.update(|| "reading the history".to_owned());
-    let plan = undo::plan(&undo, target, archive.as_ref()).await.map_err(failure)?;
+    let plan = match &namespace {
+        Some(namespace) => namespace.plan(&undo, target, archive.as_ref()).await,
+        None => undo::plan(&undo, target, archive.as_ref()).await,
+    };
+    let plan = plan.map_err(failure)?;
     drop(progress);
     if let Some(warning) = plan.point.as_ref().and_then(|point| point.warning.as_ref()) {
         eprintln!("warning: {warning}");
@@ -90,6 +97,8 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     if !plan.changes.is_empty() && !values.get(&YES) {
         confirm(plan.changes.len())?;
     }
+    // Controllers fill a namespace as soon as it is back, with objects that the old ones must replace.
+    undo.force |= namespace.is_some();
     apply(&undo, plan, style).await
 }
 

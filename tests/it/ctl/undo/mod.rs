@@ -1,5 +1,6 @@
 //! `etcdctl undo`.
 
+mod namespace;
 mod relay;
 mod repeated;
 
