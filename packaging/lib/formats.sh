@@ -91,11 +91,13 @@ make_deb() {
   for script in "$work/deb/preinst" "$packaging"/deb/{postinst,prerm,postrm}; do
     put 755 "$script" "$tree/DEBIAN/${script##*/}"
   done
-  put 644 "$packaging/deb/conffiles" "$tree/DEBIAN/conffiles"
+  # As a conffile, it would make dpkg prompt whenever both a release and the operator have changed it. postinst copies it.
+  put 644 "$tree/etc/etcd/etcd.conf" "$tree/usr/share/etcd/etcd.conf"
+  rm "$tree/etc/etcd/etcd.conf"
   sed -e "s/@VERSION@/$version-$release/" -e "s/@ARCH@/$arch/" \
     -e "s/@SIZE@/$(du -k --apparent-size --summarize --exclude=DEBIAN "$tree" | cut -f 1)/" \
     "$packaging/deb/control" >"$tree/DEBIAN/control"
-  (cd "$tree" && find etc usr -type f -print0 | sort -z | xargs -0 md5sum) >"$tree/DEBIAN/md5sums"
+  (cd "$tree" && find usr -type f -print0 | sort -z | xargs -0 md5sum) >"$tree/DEBIAN/md5sums"
   clocked "$tree"
   deb_file=etcd_$version-${release}_$arch.deb
   dpkg-deb --root-owner-group "${deb_compression[@]}" --build "$tree" "$out/$deb_file" >/dev/null

@@ -44,17 +44,16 @@ check_contents() {
   for name in /usr/bin/etcd{,ctl,utl} /usr/lib/systemd/system-generators/etcd-generator /usr/lib/etcd/replace-go-etcd; do
     contains "$list" "-rwxr-xr-x root/root $name" || fail "the deb lacks $name"
   done
-  for name in /usr/lib/systemd/system/etcd{,-archive,-discovery,-issuer,-pki}.service /usr/lib/systemd/system/etcd-{applications,renew,backup}.{service,timer} /etc/etcd/etcd.conf \
+  for name in /usr/lib/systemd/system/etcd{,-archive,-discovery,-issuer,-pki}.service /usr/lib/systemd/system/etcd-{applications,renew,backup}.{service,timer} /usr/share/etcd/etcd.conf \
     /usr/lib/firewalld/services/etcd.xml /usr/lib/systemd/system-preset/90-etcd.preset \
     /usr/lib/sysusers.d/etcd.conf /usr/share/doc/etcd/{copyright,THIRD-PARTY.gz,alerts.yml,dashboard.json,etcd.cdx.json,docs/runbooks/error-messages.md} \
     /usr/share/man/man{8/etcd.8,1/etcd.1,1/etcd-cert.1,1/etcdctl.1,1/etcdutl.1}.gz /usr/share/zsh/vendor-completions/_etcd{,ctl} \
     /usr/share/bash-completion/completions/etcd{,ctl} /usr/share/fish/vendor_completions.d/etcd{,ctl}.fish; do
     contains "$list" "-rw-r--r-- root/root $name" || fail "the deb lacks $name"
   done
-  check "the deb's only setting is etcd.conf" test "$(awk '$3 ~ "^/etc/etcd/[^/]" { print $3 }' <<<"$list")" = /etc/etcd/etcd.conf
+  check "the deb has no file that an operator edits" test -z "$(awk '$3 ~ "^/etc/etcd/[^/]" { print $3 }' <<<"$list")"
   say "ok: the deb's files, their modes and owners"
   check "the rpm keeps a changed configuration" contains "$(rpm -qpc "$rpm" 2>/dev/null)" /etc/etcd/etcd.conf
-  check "the deb keeps a changed configuration" contains "$(dpkg-deb --info "$deb" conffiles)" /etc/etcd/etcd.conf
   check "both packages are named etcd" test \
     "$(rpm -qp --qf '%{NAME} %{ARCH}' "$rpm" 2>/dev/null) $(dpkg-deb --show --showformat '${Package} ${Architecture}' "$deb")" = \
     "etcd x86_64 etcd amd64"

@@ -55,6 +55,5 @@ updates_by_apt() {
   apt_install /srv/previous
   sed -i 's|/srv/previous|/srv/etcd|' /etc/apt/sources.list.d/etcd.list
   apt-get -qq update
-  # dpkg asks about an edited file if the new version changes it too; this is its default response.
-  updates_running_service deb_version apt-get -qq -o Dpkg::Options::=--force-confold upgrade
+  updates_running_service deb_version apt-get -qq upgrade
 }

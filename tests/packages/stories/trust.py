@@ -101,8 +101,8 @@ def upgrade_after(lab: Lab, form: Callable[[Lab], None]) -> None:
         host = lab[number]
         host.run(f"etcd --version | grep -F {os.environ['EARLIER_VERSION']}")
         shutil.copy(next(BUILT.glob("first/*.deb")), host.path("/root/etcd.deb"))
-        install = "apt-get install -o Dpkg::Options::=--force-confold ./etcd.deb"
-        host.run(f"DEBIAN_FRONTEND=noninteractive {install} && rm etcd.deb")
+        host.run("echo '#edited' >>/etc/etcd/etcd.conf")
+        host.run("apt-get install --yes ./etcd.deb </dev/null && rm etcd.deb && grep edited /etc/etcd/etcd.conf")
         lab.is_whole(*lab.three())
         holder = new_client(f"meanwhile{number}", lab[1])
         lab[1 if number == 2 else 3].run(f"etcd cert revoke {holder.name}")
