@@ -15,6 +15,15 @@ need_ansible() {
     jsonschema==4.26.0 configobj jsonpatch requests || fail "pip cannot install Ansible from PyPI"
 }
 
+# It needs a newer Python than Debian 12 has.
+install_newest_ansible() { # FOLDER
+  twice micromamba create --quiet --yes --root-prefix "$(mktemp -d -p "$work")" --prefix "$1" --override-channels \
+    --channel conda-forge python=3.13 pip && twice "$1/bin/pip" install --quiet --no-compile ansible-core==2.22.1
+}
+need_newest_ansible() {
+  cached "$tools/ansible-newest" install_newest_ansible || fail "the newest Ansible cannot be installed; it needs micromamba"
+}
+
 # Without the caller's settings of Ansible, and without any network.
 isolated() { # [VARIABLE=VALUE]... COMMAND...
   mkdir -p "$work/home"

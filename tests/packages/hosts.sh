@@ -49,18 +49,33 @@ move_three_hosts() {
 
 secure_a_cluster() { tell_story DEBIAN_ETCD_DIR="$debian_etcd"; }
 
-tell_story_after() { # EARLIER-VERSION
+build_release() { # EARLIER-VERSION
   [[ -n ${ETCD_EARLIER_DIR:-} ]] || fail "ETCD_EARLIER_DIR must name the programs of $1; .ci/run trust builds them"
   git -C "$source" archive --prefix=earlier-sources/ "${commit_of[$1]}" | tar -C "$work" -x
   build_earlier "$work/earlier-sources" "$ETCD_EARLIER_DIR" "$work/earlier"
+}
+
+tell_story_after() { # EARLIER-VERSION
+  build_release "$1"
   tell_story EARLIER_VERSION="$1"
+}
+
+need_python_apt() {
+  cached "$tools/python-apt" unpack_debs python3-apt python-apt-common || fail "apt-get cannot download python3-apt"
+  once "$work/layers/python-apt" copy_python_apt
+}
+
+run_the_role_on_newest_ansible() {
+  need_newest_ansible
+  need_python_apt
+  build_release 0.15.1
+  tell_story ANSIBLE_DIR="$tools/ansible-newest/bin" EARLIER_VERSION=0.15.1 container_seconds=3600
 }
 
 run_the_role() {
   need_ansible
-  cached "$tools/python-apt" unpack_debs python3-apt python-apt-common || fail "apt-get cannot download python3-apt"
+  need_python_apt
   once "$cache/python-2.7" fetch_from_conda python=2.7.15
-  once "$work/layers/python-apt" copy_python_apt
   tell_story ANSIBLE_DIR="$ansible" PYTHON2_DIR="$cache/python-2.7" DEBIAN_ETCD_DIR="$debian_etcd" container_seconds=3600
 }
 copy_python_apt() { mkdir "$1" && cp -a "$tools/python-apt/root/usr" "$1/"; } # FOLDER

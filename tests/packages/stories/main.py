@@ -10,6 +10,7 @@ from lab import Lab
 from life import live_on_three_hosts, live_with_one_issuer
 from role import run_the_role
 from role_migration import migrate_by_role
+from role_upgrade import upgrade_early_release_by_role
 from rollout import roll_out
 from transition import (
     secure_after_expiry,
@@ -36,6 +37,7 @@ STORIES = {
     "identity_upgraded": identify_on_upgraded_cluster,
     "ansible": run_the_role,
     "ansible_go": migrate_by_role,
+    "ansible_newest": upgrade_early_release_by_role,
     "rollout": roll_out,
     "secure_plaintext": secure_plaintext,
     "secure_own_ca": secure_own_ca,

@@ -174,6 +174,27 @@ def configure_by_role(lab: Lab) -> None:
 
 
 @chapter
+def stop_and_correct_by_role(lab: Lab) -> None:
+    def setting(name: str, value: object) -> tuple[str, ...]:
+        return ("-e", f"{{etcd_timeout: 15, etcd_settings: {{{name}: {value}}}}}")
+
+    before = state_of(lab[2], lab[3])
+    # A second run must not carry the harm to the next member.
+    for _ in range(2):
+        fails_with(lab, r"\"quota\"", *setting("quota-backend-bytes", 8))
+        is_as_before(before)
+    changes(lab, "db1", *setting("quota-backend-bytes", 3000000000))
+    lab.is_whole(*lab.three())
+
+    before = state_of(lab[1], lab[3])
+    fails_with(lab, "member list", "--limit", "db2", *setting("listen-client-urls", '"https://127.0.0.1:3379"'))
+    is_as_before(before)
+    # db1 has to wait for the correction of db2.
+    changes(lab, ALL, *setting("listen-client-urls", '"https://0.0.0.0:2379", max-txn-ops: 400'))
+    lab.is_whole(*lab.three())
+
+
+@chapter
 def enrol_by_role(lab: Lab) -> None:
     db4 = lab[4]
     application = "{name: writer, pki_dir: /etc/app, owner: app, on_renew: touch /root/reloaded}"
@@ -200,7 +221,7 @@ def grow_by_role(lab: Lab, prepared: Path) -> None:
 
 
 def run_the_role(lab: Lab) -> None:
-    print("LEFT OUT: ssh, sudo and yum 3; the upgrade test installs a newer package with the same binaries")
+    print("LEFT OUT: ssh, sudo and yum 3")
     lab.layers = [LAYERS / "guest", LAYERS / "python-apt"]
     serve_repositories()
     prepared = prepare_cluster()
@@ -216,6 +237,7 @@ def run_the_role(lab: Lab) -> None:
     replace_by_role(lab)
     upgrade_by_role(lab)
     configure_by_role(lab)
+    stop_and_correct_by_role(lab)
     lab.ends_well(*lab.three())
     enrol_by_role(lab)
     grow_by_role(lab, prepared)

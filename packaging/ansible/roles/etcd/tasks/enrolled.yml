@@ -13,8 +13,6 @@
   failed_when:
     - _etcd_enrolled.rc != 0
     - not _etcd_report.needs_token | default(false)
-    # A release before 0.18.0 refuses the flag, and can be upgraded all the same.
-    - not (_etcd_enrolled.rc == 2 and _etcd_may_be_older | default(false))
 
 - name: Refuse an enrolment under another name
   ansible.builtin.fail:

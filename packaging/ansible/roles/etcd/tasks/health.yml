@@ -20,4 +20,6 @@
   retries: "{{ etcd_timeout | int // 5 + 1 }}"
   delay: 5
   changed_when: false
-  failed_when: _etcd_spare | int(-1) < (_etcd_voters | length - 1) // 2
+  failed_when: >-
+    _etcd_spare | int(-1) < (_etcd_voters | length - 1) // 2
+    or _etcd_critical | difference(_etcd_known_findings | default(_etcd_critical)) | length > 0

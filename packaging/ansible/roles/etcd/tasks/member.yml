@@ -18,7 +18,7 @@
 
 - name: Find the client URLs of a migrated member, which may not listen on localhost
   ansible.builtin.shell:
-    cmd: set -o pipefail && etcd config show | awk '$1 == "advertise-client-urls" { print $2 }'
+    cmd: set -o pipefail && {{ _etcd_show_urls }}
     executable: /bin/bash
   register: _etcd_urls
   check_mode: false
@@ -36,8 +36,7 @@
   vars:
     _etcd_wanted_name: "{{ etcd_name }}"
     _etcd_flags: [--now]
-    _etcd_may_be_older: "{{ _etcd_is_running }}"
-  when: not _etcd_is_migrated
+  when: not _etcd_is_migrated and (_etcd_can_join or not _etcd_is_running)
 
 - name: Make the host a member
   ansible.builtin.include_tasks: enrol.yml
@@ -55,16 +54,30 @@
       ansible.builtin.import_tasks: settings.yml
       when: _etcd_package is not changed
 
-    - name: Note whether the member must restart
+    - name: See whether an earlier update has failed here
+      ansible.builtin.stat:
+        path: "{{ _etcd_update_note }}"
+      register: _etcd_earlier_update
+
+    - name: See whether the member serves
+      ansible.builtin.command: etcdctl member list
+      environment: "{{ _etcd_environment }}"
+      register: _etcd_served
+      check_mode: false
+      changed_when: false
+      failed_when: false
+
+    - name: Note whether the member must restart, and whether it is in doubt
       ansible.builtin.set_fact:
-        _etcd_is_outdated: "{{ _etcd_package is changed or _etcd_needs_restart }}"
+        _etcd_is_outdated: "{{ _etcd_package is changed or _etcd_needs_restart or _etcd_earlier_update.stat.exists }}"
+        _etcd_is_suspect: "{{ _etcd_earlier_update.stat.exists or _etcd_served.rc != 0 }}"
       changed_when: _etcd_is_outdated
 
-- name: Update one member at a time
+- name: Update one member at a time, beginning with those in doubt
   ansible.builtin.include_tasks: turn.yml
   vars:
     _etcd_turn_tasks: update.yml
-  loop: "{{ _etcd_members }}"
+  loop: "{{ _etcd_suspects + _etcd_members | reject('in', _etcd_suspects) | list }}"
   loop_control:
     loop_var: etcd_turn
   when: _etcd_is_running and _etcd_is_outdated and not ansible_check_mode

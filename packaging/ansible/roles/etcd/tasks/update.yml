@@ -10,7 +10,20 @@
         seconds: 1
 
     - name: Check that the cluster can spare the member
-      ansible.builtin.import_tasks: health.yml
+      ansible.builtin.include_tasks: "{{ 'others.yml' if _etcd_is_suspect else 'health.yml' }}"
+
+    # A later run judges the member by the same findings, so it cannot carry a harmful change to the next member.
+    - name: Note the critical findings from before the update
+      ansible.builtin.copy:
+        dest: "{{ _etcd_update_note }}"
+        content: "{{ ([] if _etcd_is_suspect else _etcd_critical) | to_json }}"
+        force: false
+        mode: "0600"
+
+    - name: Read that note
+      ansible.builtin.slurp:
+        src: "{{ _etcd_update_note }}"
+      register: _etcd_noted
 
     - name: Install the package, which restarts the member
       ansible.builtin.import_tasks: package.yml
@@ -24,5 +37,12 @@
         state: restarted
       when: _etcd_needs_restart
 
-    - name: Check that the member is back
+    - name: Check that the member is back, and that the update has done no harm
       ansible.builtin.import_tasks: health.yml
+      vars:
+        _etcd_known_findings: "{{ _etcd_noted.content | b64decode | from_json }}"
+
+    - name: Delete the note
+      ansible.builtin.file:
+        path: "{{ _etcd_update_note }}"
+        state: absent
