@@ -27,6 +27,13 @@ pub enum Harm {
 impl Harm {
     pub const ALL: [Self; 4] = [Self::Quorum, Self::Data, Self::Access, Self::Encryption];
 
+    /// The cause, for an operator who has passed --force and lacks only the consent. Any other
+    /// refusal names the safe step alone.
+    pub fn with_consent(self, cause: &str) -> String {
+        let cause = cause.trim_end_matches('.');
+        format!("{cause}. You can accept this loss with --{}={}.", ACCEPT_LOSS.name, self.name())
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             Self::Quorum => "quorum",
@@ -113,18 +120,6 @@ impl Plan {
         heading.into_iter().chain(changes).chain(harms).collect::<Vec<_>>().join("\n")
     }
 
-    /// The text, and the flag that accepts its harms unless a cause names that flag.
-    fn refusal(&self) -> String {
-        let harms: BTreeSet<Harm> = self.harms.iter().map(|(harm, _)| *harm).collect();
-        let names = Vec::from_iter(harms.into_iter().map(Harm::name)).join(",");
-        let text = self.text();
-        let flag = format!("--{}={names}", ACCEPT_LOSS.name);
-        if text.contains(&flag) {
-            return text;
-        }
-        format!("{text}\nTo accept the loss instead, repeat the command with {flag}.")
-    }
-
     pub fn json(&self) -> Value {
         let losses = self.harms.iter().map(|(harm, why)| json!({"of": harm.name(), "cause": why}));
         json!({"changes": self.changes, "losses": losses.collect::<Vec<_>>()})
@@ -139,7 +134,7 @@ impl Plan {
             open.retain(|harm| !self.tolerated.contains(harm));
         }
         if !open.is_empty() && !may_prompt {
-            return Err(GuardError::Refused(self.refusal()));
+            return Err(GuardError::Refused(self.text()));
         }
         if consent.dry_run {
             return Ok(Decision::DryRun);
@@ -182,8 +177,7 @@ mod tests {
         plan.harm(Harm::Quorum, "db3 is down");
         for (dry_run, decision) in [(false, Decision::Proceed), (true, Decision::DryRun)] {
             let refusal = plan.decide(&consent(dry_run, &[Harm::Data])).unwrap_err().to_string();
-            assert!(refusal.contains("db3 is down"), "{refusal}");
-            assert!(refusal.ends_with("with --accept-loss=quorum."), "{refusal}");
+            assert!(refusal.contains("db3 is down") && !refusal.contains("--"), "{refusal}");
             assert_eq!(plan.decide(&consent(dry_run, &[Harm::Quorum])).unwrap(), decision);
         }
     }

@@ -245,7 +245,7 @@ fn join_as_client(token: &Token, args: &Args, context: &Context) -> Result<Repor
     let dir = layout.dir().display();
     plan.change(format!("use the token to get a client certificate for {:?} in {dir}", token.name));
     if let Some(cause) = harm.as_ref().filter(|_| force) {
-        plan.tolerable_harm(Harm::Access, cause);
+        plan.tolerable_harm(Harm::Access, Harm::Access.with_consent(cause));
     }
     if let Some(preview) = args.guard(&plan)? {
         return Ok(preview);

@@ -32,10 +32,11 @@ impl Loss {
     }
 
     pub(super) fn add_to(&self, plan: &mut Plan) {
+        let cause = self.harm.with_consent(&self.explanation);
         if self.is_needed {
-            plan.harm(self.harm, &self.explanation);
+            plan.harm(self.harm, cause);
         } else {
-            plan.tolerable_harm(self.harm, &self.explanation);
+            plan.tolerable_harm(self.harm, cause);
         }
     }
 }
