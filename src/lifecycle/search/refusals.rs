@@ -3,7 +3,7 @@
 use std::ptr;
 
 use super::properties::{Checked, Violation};
-use super::world::{Bug, Disk, Group, Log, Setup, World};
+use super::world::{Bug, Disk, Group, Log, Setup, World, machine_of};
 use crate::Starting;
 use crate::history::History;
 use etcd_base::types::ids::MemberId;
@@ -64,18 +64,26 @@ impl World {
     }
 
     fn has_needless_refusal(&self) -> bool {
-        // A member that no store lists has to be added first, as in etcd. A refused store never runs,
-        // so its list does not count.
-        let is_refused = |log: &Log| {
-            let refused = self.all().iter().filter(|it| self.refused(*it).is_some());
-            refused.filter_map(|it| self.machines[it].disk.log()).any(|it| ptr::eq(it, log))
-        };
-        let is_listed = |member: &MemberId| {
-            self.logs().any(|log| log.seat(*member).is_some() && !is_refused(log))
-        };
-        let mut refused =
-            self.all().iter().filter_map(|machine| self.refused(machine)).filter(is_listed);
+        let mut refused = self
+            .all()
+            .iter()
+            .filter_map(|machine| self.refused(machine))
+            .filter(|it| self.is_listed(*it));
         refused.any(|member| !self.all().iter().any(|other| self.is_protected_from(other, member)))
+    }
+
+    /// A member that no other store lists has to be added first, as in etcd. Beside a history, the
+    /// list of an empty store that cannot start does not count: the two could only form a second one.
+    fn is_listed(&self, member: MemberId) -> bool {
+        let has_history = self.logs().any(|log| log.line.is_some());
+        let is_void = |machine: &usize| {
+            let is_idle = !self.machines[*machine].runs && self.facts(*machine).has_nothing();
+            *machine == machine_of(member) || has_history && is_idle
+        };
+        let void = self.all().iter().filter(is_void).filter_map(|it| self.machines[it].disk.log());
+        let void: Vec<&Log> = void.collect();
+        self.logs()
+            .any(|log| log.seat(member).is_some() && !void.iter().any(|it| ptr::eq(*it, log)))
     }
 
     fn is_protected_from(&self, machine: usize, member: MemberId) -> bool {
