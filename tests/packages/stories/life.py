@@ -187,6 +187,14 @@ def replace_db1(new: Machine, issuer: Machine) -> None:
     new.play("rejoin-by-token", token_in(issuer.play("token-for-db1")))
 
 
+def advises_only_rejoin(host: Machine) -> None:
+    """The lost machine had a member and an issuer, and one command brings both back."""
+    host.run("etcdctl doctor > /root/advice || true")
+    for text in ("The issuer on db1", "--can-issue", "etcd rejoin TOKEN"):
+        host.run(f"grep -F -e '{text}' /root/advice")
+    host.fails("grep -F 'etcd join' /root/advice")
+
+
 @chapter
 def lose_first_machine(lab: Lab, new: Machine) -> None:
     db1, db2, db3 = lab.three()
@@ -195,6 +203,7 @@ def lose_first_machine(lab: Lab, new: Machine) -> None:
     db1.crash()
     eventually(db2.says, "serving*issuer not reachable: 10.0.0.5:2382*")
     db3.fails("etcd cert status", "https://10.0.0.5:2382")
+    eventually(advises_only_rejoin, db3)
     db3.run("etcd cert revoke db1 | grep 'member certificate for .host1'")
     # Somebody has cleaned up the machine for its new use.
     new.run("rm -r /etc/etcd/pki /etc/etcd/pki-issuer")

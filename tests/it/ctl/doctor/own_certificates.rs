@@ -155,25 +155,6 @@ fn a_first_run_is_clean_and_its_expired_certificates_are_renewed() {
 }
 
 #[test]
-fn a_lost_machine_with_an_issuer_gets_one_way_back() {
-    let [first, second, third] = [(); 3].map(|()| Host::new());
-    let _first = (first.found(""), first.start_issuer());
-    let create = format!("etcd cert token create --role=member --issuer={}", first.issuer);
-    let [_second, lost] = [(&second, "m2"), (&third, "m3")].map(|(host, name)| {
-        let token = first.run(&format!("{create} --name={name} --can-issue"));
-        (host.enter("cert join", &token), host.start_issuer())
-    });
-    first.sees_all_work();
-    third.operator.loses(&["issuer-down", "sole-issuer"]);
-    drop(lost);
-    let report = first.operator.until("both findings", |report| {
-        ["member-down", "issuer-down"].iter().all(|id| finding(report, id, "").is_some())
-    });
-    assert_has(&report, "etcd rejoin TOKEN");
-    assert_lacks(&report, "etcd join");
-}
-
-#[test]
 fn an_issuer_that_waits_for_new_ca_keys_is_not_called_down() {
     let [first, second] = [(); 2].map(|()| Host::new());
     let _first = (first.found(""), first.start_issuer());
