@@ -117,7 +117,8 @@ def follow(heading):
             case ["chmod", *_]:
                 subprocess.run(words, cwd=workdir, check=True)
             case ["docker", "compose", "stop", name]:
-                containers[name].stop()
+                if name in containers:
+                    containers[name].stop()
             case ["docker", "compose", "up", "--detach"]:
                 up()
             case ["docker", "compose", "exec", *_]:
@@ -250,7 +251,7 @@ def restores_a_snapshot():
 
 def restores_a_snapshot_on_a_new_host():
     for name in lasting:
-        containers[name].stop()
+        containers.pop(name).stop()
     for volume in list(volumes):
         shutil.rmtree(volumes.pop(volume))
     follow("Restore a snapshot")
