@@ -106,6 +106,8 @@ mod tests {
 
     const LAST: &str = include_str!("../../tests/released/kubernetes/etcd-0.restored");
     const ALL: &str = include_str!("../../tests/released/kubernetes/etcd-0.restores");
+    const REQUESTED: &str = include_str!("../../tests/released/kubernetes/etcd-0.requested");
+    const WITHDRAWN: &str = include_str!("../../tests/released/kubernetes/withdrawn.restores");
 
     fn known(volume: &Path, recorded: Recorded<'_>) -> Vec<String> {
         Vec::from_iter(remember(volume, "etcd-0", recorded))
@@ -121,6 +123,20 @@ mod tests {
         let read = |name: &str| fs::read_to_string(dir.path().join(name)).unwrap();
         assert_eq!([read("etcd-0.restored"), read("etcd-0.restores")], [LAST, ALL]);
         assert_eq!(known(dir.path(), Recorded::default()), ["friday", "monday"]);
+    }
+
+    #[test]
+    fn a_withdrawn_restore_is_read_and_written_as_released() {
+        let dir = tempfile::tempdir().unwrap();
+        let read = |name: &str| fs::read_to_string(dir.path().join(name)).unwrap();
+        note_request(dir.path(), "etcd-0", "sunday");
+        assert_eq!(read("etcd-0.requested"), REQUESTED);
+        let mut used = BTreeSet::new();
+        withdraw_others(dir.path(), "etcd-0", Some("sunday"), &mut used);
+        assert!(used.is_empty(), "the restore is still requested");
+        withdraw_others(dir.path(), "etcd-0", None, &mut used);
+        assert_eq!(read("etcd-0.restores"), WITHDRAWN);
+        assert_eq!(known(dir.path(), Recorded::default()), ["sunday", "sunday:withdrawn"]);
     }
 
     #[test]
