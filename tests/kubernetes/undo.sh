@@ -98,8 +98,9 @@ is_whole_again() { # HOW
 }
 
 is_archived() { # REVISION
-  etcdctl undo /none --archive /var/lib/etcd-archive --to-time now --dry-run --write-out=json |
-    awk -v wanted="$1" 'match($0, /"revision":[0-9]+/) { found = substr($0, RSTART + 11) + 0 } END { exit found < wanted }'
+  local newest
+  newest=$(etcdctl archive list --archive /var/lib/etcd-archive --write-out=json | sed 's/.*"to":{"revision":\([0-9]*\).*/\1/')
+  [ "$newest" -ge "$1" ]
 }
 
 undo_namespace() {
