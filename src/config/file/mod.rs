@@ -4,6 +4,7 @@ mod ignored;
 pub(super) mod protections;
 pub(super) mod written;
 
+use std::char::REPLACEMENT_CHARACTER;
 use std::io::ErrorKind;
 use std::path::Path;
 
@@ -40,12 +41,8 @@ pub(super) fn read(path: &str) -> Contents {
         let message = format!("{path}: {size} bytes is too large for a configuration file");
         return Contents { errors: vec![message], ..Contents::default() };
     }
-    match files::read(path).map(|bytes| dialect::decode(&bytes)) {
-        Ok(Some(text)) => parse(path, &text),
-        Ok(None) => {
-            let message = format!("read {path}: the text is neither UTF-8 nor UTF-16");
-            Contents { errors: vec![message], ..Contents::default() }
-        }
+    match files::read(path) {
+        Ok(bytes) => parse_bytes(path, &bytes),
         Err(error) => {
             // Common errors of reading the file have Go's wording, as in etcd.
             let message = match error.kind() {
@@ -57,6 +54,21 @@ pub(super) fn read(path: &str) -> Contents {
             Contents { errors: vec![message], ..Contents::default() }
         }
     }
+}
+
+/// Comments may be in an encoding such as GBK, and values may not.
+fn parse_bytes(path: &str, bytes: &[u8]) -> Contents {
+    if let Some(text) = dialect::decode(bytes) {
+        return parse(path, &text);
+    }
+    let mut contents = parse(path, &String::from_utf8_lossy(bytes));
+    let is_garbled = |entry: &&Entry| format!("{:?}", entry.value).contains(REPLACEMENT_CHARACTER);
+    let garbled = contents.entries.iter().filter(is_garbled).map(|entry| &entry.spelling);
+    let errors: Vec<String> = garbled
+        .map(|key| format!("{path}: the value of {key} is not UTF-8; save the file as UTF-8"))
+        .collect();
+    contents.errors.extend(errors);
+    contents
 }
 
 /// Parses the text of a file; `path` is used only in messages.

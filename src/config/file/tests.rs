@@ -13,6 +13,16 @@ fn errors(text: &str) -> Vec<String> {
 }
 
 #[test]
+fn only_comments_may_be_in_another_encoding() {
+    let contents = parse_bytes("f", b"# \xd6\xd0\nname: x # \xce\xc4\n");
+    assert!(contents.errors.is_empty(), "{:?}", contents.errors);
+    assert_eq!(settings::display(&contents.entries[0]), "x");
+    let errors = parse_bytes("f", b"name: 'x # \xce\xc4'\n").errors;
+    assert_eq!(errors, ["f: the value of name is not UTF-8; save the file as UTF-8"]);
+    assert!(!parse_bytes("f", b"\xff\xfen\0a").errors.is_empty());
+}
+
+#[test]
 fn keys_of_every_etcd_version_are_accepted_in_any_case() {
     for (text, name, displayed) in [
         ("name: x", "name", "x"),
