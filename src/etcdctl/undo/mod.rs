@@ -81,13 +81,13 @@ pub(crate) enum UndoError {
     OnlyNamespace { root: String, name: String },
     #[error(
         "the cluster's history does not show when Kubernetes began to delete the namespace \
-         {name:?}. Check the name and the prefix. If the history has been compacted, pass --archive \
-         and --to-time with a time before the deletion"
+         {name:?}. Check the name and the prefix, or pass --to-time with a time before the deletion. \
+         If the history has been compacted, also pass --archive"
     )]
     NamespaceNotInHistory { name: String },
     #[error(
         "at revision {revision}, the namespace {name:?} did not exist or was already being \
-         deleted: check the name, or choose an earlier revision or time"
+         deleted: check the name and the prefix, or choose an earlier revision or time"
     )]
     NamespaceNotActive { name: String, revision: i64 },
 }
