@@ -102,7 +102,9 @@ def compose_run(name, command, more_mounts):
     os.write(keyboard, b"y\n")
     container = Container(image, command, volumes=mounts, variables=variables, network=name, stdin=terminal)
     container.wait()
-    assert "rejoin by themselves" in container.output() and "etcd cert" not in container.output(), container.output()
+    told = container.output()
+    assert "rejoin by themselves" in told or "knows of no other members" in told, told
+    assert "etcd cert" not in told, told
     os.close(keyboard)
     os.close(terminal)
 

@@ -190,7 +190,7 @@ def stop_and_correct_by_role(lab: Lab) -> None:
     fails_with(lab, "nothing listens", "--limit", "db2", *setting("listen-client-urls", '"https://127.0.0.1:3379"'))
     is_as_before(before)
     # db1 has to wait for the correction of db2.
-    changes(lab, ALL, *setting("listen-client-urls", '"https://0.0.0.0:2379", max-txn-ops: 400'))
+    changes(lab, ALL, *setting("listen-client-urls", '"https://0.0.0.0:2379", max-concurrent-streams: 4000'))
     lab.is_whole(*lab.three())
 
 
