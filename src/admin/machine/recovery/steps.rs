@@ -531,9 +531,9 @@ impl Recovery {
                     CertTask::RecoverCas.command(dir)
                 ));
             }
-            let place = if layout.has_ca() { "" } else { ", on a machine that has the CA keys" };
+            let location = if layout.has_ca() { "" } else { ", on a machine that has the CA keys" };
             let create_token = CertTask::ADD_ISSUER.command(dir);
-            advice.push(format!("for each new machine{place}:\n{create_token}"));
+            advice.push(format!("for each new machine{location}:\n{create_token}"));
         }
         // A backup now could push out the one that the operator needs for a second attempt.
         if let Some(backup) = Advice::MakeBackup.command(&installation) {
