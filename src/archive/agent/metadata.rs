@@ -32,6 +32,8 @@ const AUTH: usize = 1;
 const COMPACTION: usize = 2;
 const HASH: usize = 3;
 
+/// The shortest pause between two polls. A restore may include or miss a polled change that was
+/// made about this close to its target.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A poll is followed by a pause of this many times its duration, so that many leases or a large
 /// snapshot cost the cluster little.
@@ -271,6 +273,7 @@ impl<'a> Metadata<'a> {
         Ok(took)
     }
 
+    /// On the Go etcd, each of these polls adds an entry to the Raft log.
     async fn poll_auth(&self, cluster: &Cluster) -> Result<Duration, ArchiveError> {
         let round = *self.round.borrow();
         let status = within(cluster.auth_state()).await?;
