@@ -1,5 +1,5 @@
 //! `doctor`: gathers facts about a cluster and this machine under one deadline, and turns them into
-//! findings. It makes only calls that commit nothing.
+//! findings. It makes only calls that commit nothing, except for the login with `--user`.
 
 mod absences;
 mod addresses;
