@@ -237,7 +237,8 @@ fn builder(limits: &Limits, stream_window: u32) -> h2::server::Builder {
         .max_frame_size(limits.max_frame)
         .max_send_buffer_size(limits.send_buffer)
         .max_header_list_size(limits.max_headers)
-        // `inbox` replaces h2's limit on small DATA frames.
+        // `inbox` replaces h2's limit on small DATA frames. h2 still sends GOAWAY after 100 empty
+        // ones, not counting those that begin or end a stream or follow a frame with data.
         .data_frame_budget(usize::MAX)
         // By default h2 would remember two reset streams for each that a client may open.
         .max_concurrent_reset_streams(REMEMBERED_RESETS)
