@@ -44,6 +44,7 @@ impl CallTrace {
     /// Starts the server span of a call, below the caller's `traceparent`. `None` if it is not sampled.
     #[cold]
     pub(super) fn start(tracer: &Tracer, method: Method, head: &Parts) -> Option<Self> {
+        // W3C baggage headers are ignored.
         let parent =
             TraceContextPropagator::new().extract_with_context(&Context::new(), &Headers(head));
         let name = format!("{}/{}", method.service(), method.name());
