@@ -1,5 +1,9 @@
 //! Gives root's files in a store to the user who owns its directory, so that root can work there as
 //! that user. Unlike `chown -R`, it gives away only what has the names of a store.
+//!
+//! That is safe, because the user could already replace those files. Root keeps a directory that
+//! holds anything else, such as a CA or another member's WAL, and one with the sticky bit. It also
+//! keeps a file that may be a hard link or a renamed secret, and the data that a repair set aside.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};

@@ -2,6 +2,10 @@
 //!
 //! Files are read through [`Resolved`]. A store has too many writers for that, some of them in other
 //! crates, so root writes it [`AsOwner`] and the kernel checks each call.
+//!
+//! Data in root's directory stays root's, even below another user's directory. The exception is
+//! an empty data directory directly inside that user's, which the user gets. A new or empty WAL
+//! directory gets the owner of the new data directory.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, Metadata};

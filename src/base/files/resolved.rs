@@ -1,5 +1,8 @@
 //! Resolves paths for root in directories of other users, who can put a link there at any moment.
 //! Such a link leads root only to what that user could use without root.
+//!
+//! If `fs.protected_hardlinks` is 1, no other user can forge root's links. Root then also follows
+//! its own links to a snapshot, and to its own directory for a store, an archive or a new snapshot.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, Metadata};

@@ -1,4 +1,8 @@
 //! The paths inside a PKI directory.
+//!
+//! A compromised server can plant files in its own directory, so commands sign only with the CAs in
+//! the issuer's directory. They renew a certificate of the server's directory only if its signature
+//! is valid and its key is there, and take entries from the server's CRLs only if those are signed.
 
 use std::io::{ErrorKind, Read as _};
 use std::os::unix::fs::MetadataExt;
