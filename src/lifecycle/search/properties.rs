@@ -1,4 +1,18 @@
 //! What must hold in every life, and the named exceptions of `docs/reference/guarantees.md`.
+//!
+//! - **One lineage**: A member never follows a leader that lacks some of the member's data. A
+//!   member of the old cluster stops when it contacts the member on which `etcd recover` ran.
+//! - **Nothing lost**: Every acknowledged write is still served, or is kept on disk in a location
+//!   that etcd reports. A write is lost only if every copy is destroyed, or if an operator discards
+//!   it, as `--force-new-cluster` and a rolled-back data directory can.
+//! - **Never empty**: Machines never bootstrap an empty cluster if one of them knows that the
+//!   cluster already had data.
+//! - **No false verdict**: A member is marked as faulty only after losing data, diverging from the
+//!   majority, or running as two processes at once. If nothing has failed, no member is rejected
+//!   and no member's data is replaced.
+//! - **No needless refusal**: When all machines are up, a member with an empty data directory is
+//!   rejected only if accepting it would endanger data on another machine.
+//! - **A way back**: The repair commands that etcd recommends always lead to a healthy cluster.
 
 use super::events::Accident;
 use super::world::{Disk, Group, Line, Log, Setup, World};
@@ -50,7 +64,10 @@ pub(super) enum Violation {
 pub(super) enum Exception {
     UnreachableData,
     NoWitness,
+    /// A member runs 0.7.0, which knows no origins, forces without a survey and compares no data.
     PreviousRelease,
+    /// A rolled-back member compares its data only with the members of its outdated list that still
+    /// list it. It stops only if at least half of that group, which includes itself, differs.
     ForgottenMembers,
 }
 

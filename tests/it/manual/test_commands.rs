@@ -130,16 +130,28 @@ fn variables_of(body: &str) -> Vec<&str> {
     own.filter(|name| !name.ends_with("_SEED")).chain(programs).collect()
 }
 
+/// The comment that ends each guarantee. From the first heading to the exceptions, the page has
+/// only headings and guarantees of one line each.
+fn tests_of_guarantees(page: &str) -> Vec<&str> {
+    let (guarantees, _) = page.split_once("\n## Known exceptions\n").unwrap();
+    let lines = guarantees.lines().skip_while(|line| !line.starts_with("## "));
+    let mut lists = Vec::new();
+    for line in lines.filter(|line| !line.is_empty() && !line.starts_with("## ")) {
+        let comment = line.strip_suffix("-->").and_then(|line| line.split_once("<!--"));
+        lists.push(comment.unwrap_or_else(|| panic!("no test is named for {line}")).1.trim());
+    }
+    lists
+}
+
 #[test]
 fn every_guarantee_names_a_test_that_its_command_runs() {
     let page = read("docs/reference/guarantees.md");
     let tests = code(&["tests/it"]);
     let command = spans(&page).into_iter().find(|span| span.starts_with("cargo test")).unwrap();
     let arguments = command.strip_prefix("cargo test --test it ").unwrap();
-    let rows = page.lines().filter_map(|line| line.strip_suffix(" |")?.rsplit_once(" | "));
-    let cells: Vec<&str> = rows.map(|(_, cell)| cell).filter(|cell| *cell != "test").collect();
-    assert!(cells.len() > 20, "{cells:?}");
-    for name in cells.iter().flat_map(|cell| cell.split(", ")).map(|name| name.trim_matches('`')) {
+    let lists = tests_of_guarantees(&page);
+    assert!(lists.len() > 20, "{lists:?}");
+    for name in lists.iter().flat_map(|list| list.split(", ")) {
         let arguments = arguments.replace("NAME", name);
         let found = selected(&arguments.split(' ').collect::<Vec<_>>());
         let is_it = |test: &String| test.ends_with(&format!("::{name}"));
