@@ -1,5 +1,6 @@
 //! Reads the whole store slowly, so that damage is found before the good copies are needed. Damage
 //! that is no longer found is forgotten, as after a disk that has returned wrong data for a while.
+//! The storage engine's journals are left out: they are verified only at startup.
 
 use std::path::PathBuf;
 use std::thread;
