@@ -200,6 +200,8 @@ impl Apply<'_> {
         let writer = &self.tables.writer;
         let mut required = RequiredKeys::default();
         self.find_required_keys(&path, &mut required);
+        // The order of errors is that of etcd 3.5: puts before ranges, and a put's key before its
+        // lease. etcd 3.7 reports the first invalid operation, and checks the lease first.
         self.check_puts(&path, &mut required)?;
         check_ranges(writer.view(), &path)?;
         if self.has_quotas() {

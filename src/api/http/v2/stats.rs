@@ -114,6 +114,7 @@ async fn leader(State(Store { backend, .. }): State<Store>) -> Response {
 async fn requests(State(Store { backend, stats, .. }): State<Store>) -> Response {
     let mut counters = BTreeMap::from([
         ("watchers".to_owned(), stats.metrics.watchers()),
+        // This counts every lease that the member has expired, including those of v3.
         ("expireCount".to_owned(), backend.lessor.expired()),
     ]);
     let requests = stats.requests.lock();

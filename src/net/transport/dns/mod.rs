@@ -1,7 +1,7 @@
 //! A stub resolver for SRV records (RFC 2782) and for all PTR records of an address, which
 //! `getaddrinfo` and `getnameinfo` do not return. It queries the servers in `/etc/resolv.conf` over
 //! UDP, and over TCP after truncation (RFC 1035, RFC 7766). `search` and `options` lines apply as
-//! in Go's resolver. Nothing is cached.
+//! in Go's resolver, except that `rotate` is ignored. EDNS0 is not used, and nothing is cached.
 
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
