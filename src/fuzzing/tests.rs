@@ -1,5 +1,8 @@
 //! Runs the fuzz targets as property tests: the checked-in corpus, then mutations of it from a
 //! fixed seed.
+//!
+//! `ETCD_FUZZ_TARGET` selects one target. `fuzz/run` saves failing inputs in `target/fuzz`: copy
+//! each to `fuzz/corpus` under a descriptive name, and add a regression test.
 
 use std::collections::BTreeMap;
 use std::fs;

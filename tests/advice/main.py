@@ -1,5 +1,9 @@
 """Causes faults in clusters of three hosts, runs the commands that the programs advise as they are printed, and checks
-that each fault goes away, and that the quorum and all acknowledged writes remain."""
+that each fault goes away, and that the quorum and all acknowledged writes remain.
+
+Only the placeholders TOKEN and BACKUP are filled in. Where no command would work, none may be
+advised. Pods are not covered. The suite needs root, openssl and ETCD_REFERENCE_DIR.
+"""
 
 import argparse
 import itertools

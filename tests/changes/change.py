@@ -1,4 +1,7 @@
-"""What a row of the table declares."""
+"""What a row of the table declares.
+
+Two rows that touch the same thing are never paired.
+"""
 
 from collections.abc import Callable
 from dataclasses import dataclass

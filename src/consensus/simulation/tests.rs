@@ -1,4 +1,9 @@
 //! The simulation's tests: random seeds, scenarios, injected bugs and determinism.
+//!
+//! `SIMULATION_SEEDS` sets the number of seeds and `SIMULATION_FIRST` the first, while
+//! `SIMULATION_SEED` runs only one. `SIMULATION_DEBUGGER=rust-gdb` opens the run in that debugger;
+//! build with `CARGO_PROFILE_DEV_DEBUG=2` and `CARGO_PROFILE_DEV_OPT_LEVEL=0` for it. Such a run
+//! reports no result, so its test fails afterwards.
 
 use std::path::{Path, PathBuf};
 use std::process::Output;

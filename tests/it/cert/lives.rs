@@ -1,6 +1,8 @@
 //! Seeded lives of three machines, each with a member, an issuer and a proxy. Every event happens on
 //! one machine, and then every port must admit exactly the certificates that the model expects.
 //! The issuers' own property test, in `src/pki/issuer/sync`, adds late and lost messages.
+//!
+//! `TRUST_FIRST` sets the first seed, and `TRUST_SEEDS` the number of seeds.
 
 use std::fs;
 use std::time::Duration;

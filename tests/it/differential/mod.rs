@@ -1,6 +1,10 @@
 //! Random sequences of operations, run on real etcd and on ours side by side: responses, event
-//! streams and the hash over the history must be equal. `docs/internals/testing.md` explains long runs and
-//! replaying a finding.
+//! streams and the hash over the history must be equal.
+//! `docs/internals/testing.md` shows a long run.
+//!
+//! A sequence that differs is shrunk and saved in `target/tmp/differential`, and
+//! `ETCD_DIFFERENTIAL_REPLAY` names such a file to run again. `campaign.rs` has the other
+//! variables.
 
 mod campaign;
 mod compare;

@@ -1,5 +1,5 @@
 //! Kills a member at every fail point in random order, half of the time with a power cut.
-//! docs/internals/testing.md shows how to run more rounds.
+//! `CRASH_ROUNDS` sets the number of rounds and draws a new seed, and `CRASH_SEED` repeats a run.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

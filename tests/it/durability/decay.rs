@@ -1,5 +1,5 @@
-//! Damages random bytes of random files in the state database. docs/internals/testing.md shows how to run
-//! more rounds.
+//! Damages random bytes of random files in the state database.
+//! `DECAY_ROUNDS` sets the number of rounds and draws a new seed, and `DECAY_SEED` repeats a run.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,25 @@
 //! Checks the manual: its commands run and print what it shows, its links resolve, and the error messages that
 //! it quotes exist in the source.
+//!
+//! The word after `sh` in the opening fence selects where a block runs:
+//!
+//! | fence | where the block runs |
+//! |---|---|
+//! | `sh` | on a host without the package, which the blocks of a page share in order |
+//! | `sh fresh` | on a new host without the package, which the following `sh` blocks use too |
+//! | `sh host` | as root on a default installation under systemd, which is new for each page |
+//! | `sh db1`, `sh db2`, `sh db3` | on that host, in a network of three with the package |
+//! | `sh packages NAME` | in the test in `tests/packages` that refers to `NAME` |
+//! | `sh packages`, indented | in the test in `tests/it/moving_in` that calls `documented` for it |
+//! | `sh kubernetes`, `sh compose` | not verbatim: tests perform the task with their own commands |
+//! | `sh ci` | nowhere, because it starts a long build, test or benchmark |
+//!
+//! Blocks with the same `NAME` must be identical. `documented` takes the page and the first two
+//! words of the command.
+//!
+//! A server in the foreground must be the last command of an `sh` or `sh fresh` block. When it is
+//! ready, the next block runs in a new shell. `tests/manual/outputs` has the rules for `text`
+//! blocks.
 
 mod commands;
 mod mentions;

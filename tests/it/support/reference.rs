@@ -3,6 +3,18 @@
 //! A test that needs one of them is marked `#[ignore]` and fails without it; `.ci/run` installs
 //! them and runs those tests. A test that only compares where it can uses [`optional`],
 //! which reports a skip where it cannot.
+//!
+//! | variable | what its directory holds |
+//! |---|---|
+//! | `ETCD_REFERENCE_DIR` | the Go etcd 3.5.16, or 3.7.5 |
+//! | `ETCD_PATCHED_REFERENCE_DIR` | the Go etcd 3.5.33, for the tests of authentication |
+//! | `ETCD_NEWEST_REFERENCE_DIR` | the Go etcd 3.7.5 |
+//! | `ETCD_OLDEST_REFERENCE_DIR` | the Go etcd 3.3.11 |
+//! | `ETCD_OTHER_REFERENCE_DIRS`, `ETCD_IMPORT_REFERENCE_DIRS` | more releases, as in `PATH` |
+//! | `ETCD_EARLIER_DIR` | an earlier release of this project, for `cluster::upgrade` |
+//! | `ETCD_RELEASED_STORES_DIR` | stores of earlier releases, beside those in `tests/released` |
+//! | `ETCD_CLIENTS_DIR` | the clients from `tests/clients/build DIR` |
+//! | `ETCD_TOOLS_DIR` | `goreman`, `promtool`, `otel-tui`, `rclone`, `minio`, `age` and `zstd` |
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

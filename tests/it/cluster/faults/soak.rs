@@ -1,5 +1,6 @@
 //! Random faults and accidents, one after the other, under all checkers and for as long as `ETCD_SOAK_SECONDS`
 //! says. `ETCD_SOAK_FAULTS` names kinds to play once each instead, such as `Kill,Wipe` or `accidents`.
+//! `ETCD_SOAK_MEMBERS` sets the size of the cluster.
 //!
 //! Each fault has a history of its own, which is checked and dropped before the next, and the store is compacted
 //! in between. So memory and the time to check do not grow with the length of the run.
