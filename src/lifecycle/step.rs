@@ -127,7 +127,7 @@ impl Step {
         }
     }
 
-    /// The name of the step in the log and in the manual.
+    /// The name of the step in the log and in the rules of `decide`.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Resume(_) => "resume",

@@ -1,4 +1,62 @@
-//! Chooses the next step of a start. `docs/internals/lifecycle.md` has the same rules as tables.
+//! Chooses the next step of a start. The first rule that matches applies.
+//!
+//! # 1. The first checks of a pod
+//!
+//! - A requested restore that this pod has completed is marked as complete (`record-restored`).
+//! - If the Secret of the CAs is empty, a pod with a current copy writes it back (`refill-cas`).
+//!   Otherwise all pods report the age of their copies (`record-copy`), and the newest one counts.
+//!   Without a copy, a new cluster gets new CAs (`create-cas`), and so does a first migration or an
+//!   operator's request after 30 seconds. Any other pod must `wait`.
+//! - A running member must `stop` if the ConfigMap requests a recovery or names another cluster.
+//!   Otherwise it may `serve` once the ConfigMap or all other pods confirm its cluster, which it
+//!   writes into a ConfigMap that names none (`record-history`).
+//!
+//! # 2. Proxies and the Go etcd's data
+//!
+//! - The directory of a v2 proxy, or an empty one with `--proxy`, runs a `proxy`.
+//! - An interrupted conversion moves the Go etcd's files back (`undo-conversion`).
+//! - The Go etcd's data leads to `convert`, or to `refuse` with `--convert-data-dir=false`.
+//! - A new cluster in the empty default directory is refused if a neighbouring one holds data.
+//!
+//! # 3. The ConfigMap of a pod
+//!
+//! - Without the Kubernetes API, a pod resumes after 5 seconds, unless its data is missing or held.
+//! - A requested recovery or restore makes every pod `hold` its data. The chosen pod then forces a
+//!   new cluster, unless another has a newer log (`refuse-recovery`). For a restore, the first pod
+//!   switches to the restored data (`take-restore`).
+//! - Data of another cluster is held, and moved away once the recorded cluster has a quorum
+//!   (`set-aside`). If that cluster started out empty, the pod keeps its data and waits.
+//! - If the ConfigMap names no cluster, each pod reports its volume (`record-empty`,
+//!   `record-store`). The first pod may bootstrap once all are empty and no PVC is left over from
+//!   scaling down.
+//! - A pod beyond the replica count resumes if it has data, and waits otherwise.
+//!
+//! # 4. Automatic repair, in pods and with `--auto-rejoin`
+//!
+//! - A damaged store that can safely be replaced leads to `repair`, also with `--rejoin-on-damage`.
+//! - So does a quorum's report that the member has lost its data, was removed, has changed its
+//!   address, or was never promoted.
+//! - A member without intact data joins a cluster that expects it. Otherwise it waits, unless this
+//!   could be the first startup of a new cluster.
+//!
+//! # 5. A member with data
+//!
+//! - A store that is too damaged to open is refused, and so is a WAL without its store.
+//! - `--force-new-cluster` takes effect (`force-new`) if the peer URLs have changed or no majority
+//!   runs. Beside a majority, the member listens for its peers (`await-call`): an original
+//!   directory resumes, a copy is forced, and a doubtful one is refused.
+//! - A WAL with a vote or an entry leads to `resume`.
+//!
+//! # 6. A member without data, or one that was rejected before it followed a leader
+//!
+//! - A former member, by its member file, may only `join` a cluster that expects it under a new ID.
+//! - A member that has served clients, according to a peer, records the loss and is refused.
+//! - A member that had another store continues if [`former_store`] allows it. It is refused if no
+//!   peer responds, and waits otherwise.
+//! - With `--initial-cluster-state=existing`, or if a cluster lists another ID at its peer URLs,
+//!   the member joins a cluster that expects it, or is refused.
+//! - It waits for a peer that is still starting and has data.
+//! - If the peers are unreachable, fail, or wait to form a cluster, the step is `bootstrap`.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 

@@ -219,15 +219,12 @@ fn no_fact_that_shows_data_leads_to_a_bootstrap_and_no_store_is_given_up_without
             }
         }
     }
-    let table = include_str!("../../../docs/internals/lifecycle.md");
+    let (rules, _) = include_str!("mod.rs").split_once("\n\n").unwrap();
     for name in ["bootstrap", "join", "set-aside", "repair", "force-new", "resume"] {
         assert!(taken.contains(name), "no facts lead to {name}");
     }
     for name in taken {
-        assert!(
-            table.contains(&format!("`{name}`")),
-            "docs/internals/lifecycle.md lacks the step {name}"
-        );
+        assert!(rules.contains(&format!("`{name}`")), "the header of mod.rs lacks the step {name}");
     }
 }
 
