@@ -1,4 +1,7 @@
 //! `etcd label-pods`, which a Job of the chart runs before an upgrade.
+//!
+//! The Services select by `etcd-rs/cluster`, because the pods of other charts can have the same
+//! `app.kubernetes.io/name`. A Helm template cannot see the running pods without `lookup`.
 
 use std::ffi::OsString;
 

@@ -1,5 +1,8 @@
 //! Follows the addresses of the pods in the EndpointSlices from which the cluster's DNS is made.
 //! With a DNS cache, two pods that restart in turn would each dial the other's old address.
+//!
+//! To verify a peer by these addresses is as strict as a DNS lookup, even if its key was stolen. An
+//! address that the peer announces would prove nothing.
 
 use std::time::Duration;
 

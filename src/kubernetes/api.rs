@@ -1,5 +1,7 @@
 //! The few calls to the Kubernetes API that a pod makes, with its service account. Errors are texts
 //! for the operator.
+//!
+//! The `kube` crate would add the types of the whole API and a second TLS configuration.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,4 +1,6 @@
 //! The copy of the CAs on a pod's volume, from which an emptied Secret is filled again.
+//!
+//! To keep the copy in a second Secret, the pods would need permission to create arbitrary Secrets.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

@@ -1,5 +1,7 @@
 //! Delays the stop of a pod while the cluster needs it. A StatefulSet's rollout does not look at the
 //! PodDisruptionBudget, and stops the next pod even if another is down.
+//!
+//! A readiness check that required all peers would make every pod unready as soon as one failed.
 
 use tokio::time::sleep;
 

@@ -2,6 +2,9 @@
 //!
 //! An incarnation is random. A store that begins once nothing depends on the member's former stores
 //! counts instead, from [`FIRST_COUNTED`], so that every member accepts it without being asked first.
+//!
+//! Members store each other's incarnations, because a leader forgets what a peer has acknowledged
+//! when it restarts, and could then not tell that the peer was wiped.
 
 pub(super) const FIRST_COUNTED: u64 = 0xffff_ffff_ff00_0000;
 

@@ -1,5 +1,7 @@
 //! Compiles the `.proto` files under `defs` with protox, so that a build needs no `protoc`. Byte
 //! fields become `bytes::Bytes`, so decoding copies no keys or values.
+//!
+//! The generated code is not committed, because it could drift from the definitions.
 
 use std::error::Error;
 

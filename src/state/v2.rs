@@ -40,6 +40,7 @@ pub struct Record {
 
 /// Maps MVCC revisions to the indexes that v2 API clients see. They are equal unless v2 nodes were
 /// imported: the Go etcd counts its v2 index apart from its revision, and the index must not fall.
+/// Raising the revision instead would need a compaction, which discards the history of v3 keys.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Numbering {
     /// The last v2 index of the Go etcd that was imported.

@@ -303,7 +303,8 @@ pub fn memory_full(full: Full) -> Status {
 }
 
 /// A request was refused before it was executed. etcd's clients retry only after this code, and only
-/// if they do not know the text under another one; docs/internals/decisions.md has the details.
+/// if they do not know the text under another one. The Go client would turn etcd's "too many
+/// requests" into `ResourceExhausted`, which neither it nor Patroni retries.
 pub(crate) fn rate_limited(kind: &str, name: &str) -> Status {
     let status = Status::unavailable(format!(
         "etcdserver: {} for {kind} {name}; the request was not executed, {}",

@@ -2,6 +2,9 @@
 //!
 //! A read from memory takes microseconds and runs on its connection's thread. A read that waits for
 //! the disk would stall that thread's other connections, and Raft.
+//!
+//! fjall locks a keyspace while it syncs a manifest, so on a slow disk a few reads on runtime
+//! workers would block them all.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};

@@ -9,6 +9,7 @@ use super::bucket::Bucket;
 use etcd_proto::load::Limit;
 
 /// The longest that a request waits before it is refused instead.
+/// Waiting comes first, because the Go client does not retry a refused write.
 pub(crate) const MAX_WAIT: Duration = Duration::from_secs(1);
 /// Max requests that wait for one limit.
 const MAX_WAITERS: usize = 1024;

@@ -2,6 +2,8 @@
 //!
 //! The limits are replicated state; the buckets are this member's alone, and start full whenever a
 //! limit is set or changed. Which requests are exempt is up to each API.
+//!
+//! Shared buckets would make requests wait for other members.
 
 mod bucket;
 mod limited;

@@ -1,6 +1,9 @@
 //! Chooses the active agent of an archive through the heartbeat in its store, so that the cluster
 //! is never written to. Two agents that are active for a moment do no harm: they write the same
 //! history under different names.
+//!
+//! A lock in etcd would need a writable cluster, and one in S3 needs conditional writes, which some
+//! servers lack.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};

@@ -4,6 +4,8 @@
 //! moves to the next name after [`MAX_WRITES`]. No name is deleted: a bucket may refuse that, or
 //! leave a delete marker that listings must skip. A process lists the names once, and from then on
 //! reads the one that it knows and the next.
+//!
+//! Unversioned buckets get a series too, because not every server reveals whether versioning is on.
 
 use bytes::Bytes;
 use parking_lot::Mutex;

@@ -2,7 +2,10 @@
 //!
 //! As separate tasks, the second one woken during a poll would make tokio unpark another worker,
 //! which costs more than the work for a small request. Here a wake-up is a push onto a queue. The
-//! price is that the futures never run in parallel. See docs/internals/decisions.md.
+//! price is that the futures never run in parallel.
+//!
+//! Remove this once openraft and tonic's channel each run their futures in a single task, or once
+//! the benchmark shows that it no longer reduces latency.
 
 use std::future::{Future, poll_fn};
 use std::mem::take;

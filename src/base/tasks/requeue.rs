@@ -2,7 +2,10 @@
 //!
 //! tokio treats such a task as yielding: it moves it to the back of the run queue and unparks an
 //! idle worker. Our connection tasks wake themselves with every response, and on a lightly loaded
-//! server the unparking costs more than the response. See docs/internals/decisions.md.
+//! server the unparking costs more than the response.
+//!
+//! Remove this once tokio reschedules such a task without waking another worker, or once the
+//! benchmark shows that it no longer reduces latency.
 
 use std::future::Future;
 use std::pin::Pin;

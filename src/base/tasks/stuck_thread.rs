@@ -2,7 +2,10 @@
 //!
 //! Only one parked worker polls for I/O. When an event arrives, it runs the woken task itself and
 //! unparks another worker only if more work is queued. If that task blocks on a slow disk, no
-//! worker polls for I/O, and all clients stall although workers are idle. See docs/internals/decisions.md.
+//! worker polls for I/O, and all clients stall although workers are idle.
+//!
+//! Remove this once tokio keeps polling while a worker is blocked, or once our tasks no longer
+//! write to disk on workers.
 
 use std::io;
 use std::os::fd::OwnedFd;

@@ -22,6 +22,7 @@ pub enum Transition {
     /// Members may present their old certificates, since others may know no better.
     Open,
     /// Members present only their new certificates, and still accept the old ways.
+    /// Without this stage, two members could refuse each other while the transition ends.
     Closing,
     Closed,
 }

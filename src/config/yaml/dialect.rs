@@ -1,5 +1,8 @@
 //! etcd reads YAML 1.1 with go-yaml, which accepts texts that saphyr, a strict parser of YAML 1.2, refuses. These are
 //! rewritten without a change of their meaning or of their line numbers.
+//!
+//! No port of libyaml can replace this: the safe one panics on some input, and the others need
+//! `unsafe`.
 
 use saphyr_parser::ScanError;
 

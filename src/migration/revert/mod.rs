@@ -3,6 +3,9 @@
 //! Each member is reverted by itself, and their logs differ. So the Go etcd's database stands at an
 //! entry that is known to be committed, and all later entries go into its WAL uncommitted, with their
 //! terms. Its election then chooses a log that has every acknowledged write.
+//!
+//! Rate limits, quotas and the cluster version are discarded. The Go etcd's log cannot represent
+//! the entries that change them, so keeping them could leave members with different data.
 
 mod entries;
 mod error;

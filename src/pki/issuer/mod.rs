@@ -64,6 +64,7 @@ const MAX_REQUEST_BYTES: usize = 64 << 10;
 
 /// The message that the old key signs for a renewal: a domain separator, the old certificate and
 /// the new CSR.
+/// Mutual TLS cannot replace it, because a server certificate is not valid for a TLS client.
 fn renewal_text(certificate: &[u8], request: &str) -> Vec<u8> {
     signed_text(b"etcd certificate renewal 1\0", &[certificate, request.as_bytes()])
 }

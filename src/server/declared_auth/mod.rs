@@ -2,6 +2,9 @@
 //!
 //! Every member applies them before it serves, and whenever they differ from those that it last
 //! applied. So a member that was slow to apply an old version corrects that itself.
+//!
+//! A Job could create the users only after the cluster has begun serving, and a Helm hook may never
+//! run.
 
 mod plan;
 

@@ -4,6 +4,9 @@
 //! Reading that during apply would delay all writes and use unreserved memory. So data beyond a
 //! small budget, and ranges that must count many keys, are left out; the task that serves the
 //! client reads them from the state as it was at that point.
+//!
+//! Unlike in etcd, a replay of the log does not skip a transaction's reads. Otherwise one that was
+//! rejected for reading a compacted or future revision would succeed after a crash.
 
 use std::ops::ControlFlow;
 

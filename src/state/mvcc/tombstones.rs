@@ -1,4 +1,6 @@
 //! The tombstone records of a large deletion, produced on demand instead of being held in memory.
+//!
+//! Each key gets its own tombstone, so that snapshots and hashes match the Go etcd's.
 
 use std::ops::{ControlFlow, Range};
 

@@ -2,6 +2,8 @@
 //!
 //! Memory does not grow with the number of keys or prefixes: keys arrive in order, so a prefix is
 //! complete, and can be dropped, once a key outside it arrives.
+//!
+//! The sizes come from the key index, because separate counters could drift from the data.
 
 mod top_keys;
 mod tree;

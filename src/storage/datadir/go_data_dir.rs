@@ -4,6 +4,8 @@
 //! directory, so ours arrive before its own leave; it ignores ours while it has its own, and fails
 //! without. `member/format` arrives last and commits the exchange. Until then, a marker file makes
 //! the next start undo every step. Only files move, since their directories may be mount points.
+//!
+//! An atomic `RENAME_EXCHANGE` is unavailable on some file systems, and cannot handle `--wal-dir`.
 
 use std::fs;
 use std::io::ErrorKind;

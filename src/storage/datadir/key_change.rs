@@ -9,6 +9,9 @@
 //! | 5. the header names the new key alone | |
 //!
 //! So without `changing-key`, a header with one key says that no file is under another.
+//!
+//! A running member has only one key, and need not track which file uses which. The key is in the
+//! header so that one rename changes it together with the format version.
 
 use std::ops::Bound;
 use std::path::Path;

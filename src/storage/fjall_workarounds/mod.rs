@@ -1,5 +1,7 @@
 //! Workarounds for fjall. Several parse its private file formats or call its hidden API, so the
-//! compiler does not notice when they stop fitting. `docs/internals/decisions.md` says when each can go.
+//! compiler does not notice when they stop fitting. Each can go once fjall no longer behaves as
+//! the second column says. `journal` also needs checksums of batch numbers, and `journal_repair` a
+//! record of each truncation that lasts until the truncation is verified as harmless.
 //!
 //! | module | what fjall does | what the workaround relies on |
 //! |---|---|---|

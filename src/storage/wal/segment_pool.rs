@@ -4,6 +4,9 @@
 //! A prepared segment is allocated, filled with zeros, synced and renamed. Writing into it changes
 //! no file metadata, which makes fdatasync 1.4 times as fast. The zeros are written in small steps
 //! with pauses, to leave disk time to the sync thread.
+//!
+//! Segments are never reused, because recovery recognises a torn write by its zeros. In a reused
+//! segment, a torn write would look like damage to the last acknowledged write.
 
 use std::collections::VecDeque;
 use std::io;

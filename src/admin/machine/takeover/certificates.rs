@@ -1,4 +1,7 @@
 //! Gives an old member certificates of the built-in CAs: the first by creating those, the others by a token.
+//!
+//! The old CA only signs a new root. Its key is thus never stored, and neither its expiry nor its
+//! holders affect the issuers.
 
 use std::net::UdpSocket;
 use std::path::PathBuf;

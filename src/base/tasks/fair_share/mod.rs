@@ -2,6 +2,8 @@
 //!
 //! A connection's requests run in its task, where they find it with [`FairShare::current`]. Nothing
 //! is refused on this account: the verdict only decides who waits for whom.
+//!
+//! To pause such a connection would cost it much throughput, and gain the others little latency.
 
 use std::fmt;
 use std::future::{Future, poll_fn};

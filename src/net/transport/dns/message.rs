@@ -1,4 +1,6 @@
 //! The DNS wire format (RFC 1035, section 4) of SRV and PTR queries and their responses.
+//!
+//! It is written here because the crate hickory-resolver would add forty dependencies.
 
 use std::fmt;
 

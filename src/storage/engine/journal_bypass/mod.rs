@@ -4,6 +4,8 @@
 //! So they are written as a [run](super::runs) is: an undo record first, then the records, and then
 //! the rest of the batch, which removes the undo record. That rest may reach the disk at any time,
 //! so it waits until the table is durable.
+//!
+//! Storing values apart from their keys would also save writes, but would change the file format.
 
 use std::ops::Bound;
 
