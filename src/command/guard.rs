@@ -30,8 +30,11 @@ impl Harm {
     /// The cause, for an operator who has passed --force and lacks only the consent. Any other
     /// refusal names the safe step alone.
     pub fn with_consent(self, cause: &str) -> String {
-        let cause = cause.trim_end_matches('.');
-        format!("{cause}. You can accept this loss with --{}={}.", ACCEPT_LOSS.name, self.name())
+        format!("{}.{}", cause.trim_end_matches('.'), self.consent_hint())
+    }
+
+    fn consent_hint(self) -> String {
+        format!(" You can accept this loss with --{}={}.", ACCEPT_LOSS.name, self.name())
     }
 
     pub fn name(self) -> &'static str {
@@ -114,9 +117,23 @@ impl Plan {
     }
 
     pub fn text(&self) -> String {
-        let heading = (!self.changes.is_empty()).then(|| "The command would:".to_owned());
+        self.describe("The command would:", |_, cause| cause)
+    }
+
+    /// The text of a plan that needs no further consent, and is about to run.
+    pub fn announcement(&self) -> String {
+        self.describe("The command will:", |harm, cause| {
+            cause.strip_suffix(&harm.consent_hint()).unwrap_or(cause)
+        })
+    }
+
+    fn describe(&self, heading: &str, shown: fn(Harm, &str) -> &str) -> String {
+        let heading = (!self.changes.is_empty()).then(|| heading.to_owned());
         let changes = self.changes.iter().map(|change| format!("  - {change}"));
-        let harms = self.harms.iter().map(|(harm, why)| format!("Loss of {}: {why}", harm.name()));
+        let loss = |(harm, cause): &(Harm, String)| {
+            format!("Loss of {}: {}", harm.name(), shown(*harm, cause))
+        };
+        let harms = self.harms.iter().map(loss);
         heading.into_iter().chain(changes).chain(harms).collect::<Vec<_>>().join("\n")
     }
 
@@ -140,7 +157,7 @@ impl Plan {
             return Ok(Decision::DryRun);
         }
         if !self.harms.is_empty() {
-            eprintln!("{}", self.text());
+            eprintln!("{}", if open.is_empty() { self.announcement() } else { self.text() });
         }
         for name in open.into_iter().map(Harm::name) {
             if prompt(&format!("Type \"{name}\" to accept that loss, or press Enter to stop:"))
@@ -180,6 +197,18 @@ mod tests {
             assert!(refusal.contains("db3 is down") && !refusal.contains("--"), "{refusal}");
             assert_eq!(plan.decide(&consent(dry_run, &[Harm::Quorum])).unwrap(), decision);
         }
+    }
+
+    #[test]
+    fn an_announcement_names_no_flag_for_consent() {
+        let mut plan = Plan::default();
+        plan.change("replace the certificates");
+        plan.tolerable_harm(Harm::Access, Harm::Access.with_consent("app uses them"));
+        assert!(plan.text().ends_with("--accept-loss=access."), "{}", plan.text());
+        assert_eq!(
+            plan.announcement(),
+            "The command will:\n  - replace the certificates\nLoss of access: app uses them."
+        );
     }
 
     #[test]

@@ -161,7 +161,7 @@ impl Takeover<'_> {
             return Ok(preview);
         }
         if plan.harms.is_empty() {
-            eprintln!("The command will:\n  - {}\n", plan.changes.join("\n  - "));
+            eprintln!("{}\n", plan.announcement());
         }
         if has_leftovers {
             old_ways::set_certificates_aside(layout, context)?;

@@ -67,8 +67,8 @@ impl Impact {
             self.plan.tolerable_harm(
                 Harm::Quorum,
                 "no member responds, so it is unknown whether revoking these certificates would \
-                 break the quorum. Start the members, or specify their location with \
-                 --config-file or --endpoints.",
+                 break the quorum. Start the members, or pass the addresses of running members \
+                 with --endpoints.",
             );
             return Ok(Vec::new());
         };
