@@ -40,14 +40,23 @@ build_previous() {
   build_earlier "$work/previous-sources" "${ETCD_EARLIER_DIR:-$programs}" "$work/previous"
 }
 
-serve_through_updates() {
-  local root=$work/update-root part
+update_previous() {
   [[ -n ${ETCD_EARLIER_DIR:-} ]] || echo "LEFT OUT: package upgrades from older binaries: the old test package contains this version's binaries"
   build_previous
+  serve_through_updates "$work/previous"
+  rm -r "$work"/previous{,-sources}
+}
+
+update_release() { # EARLIER-VERSION
+  build_release "$1"
+  serve_through_updates "$work/earlier"
+}
+
+serve_through_updates() { # FOLDER-OF-PACKAGES
+  local root=$1-root part
   for part in update-rpm update-deb; do
     cp -a "$base" "$root"
-    boot "$root" "$part" --bind-ro="$work/previous:/srv/previous" --bind-ro="$work/stand-ins/RPMS:/srv/theirs"
+    boot "$root" "$part" --bind-ro="$1:/srv/previous" --bind-ro="$work/stand-ins/RPMS:/srv/theirs"
     rm -rf --one-file-system "$root"
   done
-  rm -r "$work"/previous{,-sources}
 }
