@@ -1,7 +1,7 @@
-# Tells `evidence`, which writes docs/reference/evidence.md, what a step has tested.
+# Tells `evidence`, which writes tests/results.md and docs/reference/evidence.md, what a step has tested.
 # shellcheck shell=bash
 
-# The steps that have a row on the page; none unless the tier release runs.
+# The steps that have a row in the results; none unless the tier release runs.
 recorded=()
 own_version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)
 
@@ -9,7 +9,8 @@ is_recorded() { [[ " ${recorded[*]} " == *" $1 "* ]]; } # STEP
 
 tested_commit() {
   local commit changes
-  commit=$(git rev-parse --verify HEAD) && changes=$(git status --porcelain -- . ':!docs/reference/evidence.md*') || return 1
+  commit=$(git rev-parse --verify HEAD) &&
+    changes=$(git status --porcelain -- . ':!docs/reference/evidence.md*' ':!tests/results.md*') || return 1
   say "${commit:0:8}${changes:+ modified}"
 }
 

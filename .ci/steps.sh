@@ -14,7 +14,7 @@ check() { # COMMAND...
   has_failed=yes
 }
 
-# Adds to what docs/reference/evidence.md lists as passed.
+# Adds to what tests/results.md lists as passed.
 evidence() { say "EVIDENCE: $*"; }
 
 # Like `check`, for a command whose output has nothing to count.
@@ -60,7 +60,7 @@ run_step() { # STEP
     code=1
   fi
   if is_recorded "$1" && ! record "$1" "$code" "$commit" "$log"; then
-    say "FAILED: the result cannot be written to docs/reference/evidence.md" | tee --append "$log"
+    say "FAILED: the result cannot be written to tests/results.md" | tee --append "$log"
     code=1
   fi
   [[ $code == 0 ]] || outcome=FAILED
