@@ -62,11 +62,11 @@ fn files(dir: &Path, extension: &str) -> Vec<PathBuf> {
     found
 }
 
-/// README and every page under `docs`.
+/// README, the changelog with its upgrade steps, and every page under `docs`.
 pub(crate) fn pages() -> Vec<(PathBuf, String)> {
     let mut pages = files(&Path::new(SOURCE).join("docs"), "md");
     pages.extend(
-        ["README.md", "SECURITY.md", "packaging/README.md"]
+        ["README.md", "CHANGELOG.md", "SECURITY.md", "packaging/README.md"]
             .map(|name| Path::new(SOURCE).join(name)),
     );
     pages.sort();
