@@ -301,12 +301,6 @@ impl Row {
         rivals.iter().map(to).collect()
     }
 
-    /// How many times better ours is than the best rival. Above 1 is better for every figure.
-    pub(crate) fn times_better(&self, figure: Figure) -> f64 {
-        let times = |ratio: f64| if figure.more_is_better() { ratio } else { 1.0 / ratio };
-        self.ratios(figure).into_iter().map(times).fold(f64::NAN, f64::min)
-    }
-
     /// Whether this row measures requests, and so has a rate and latencies.
     pub(crate) fn has_latencies(&self) -> bool {
         self.figures().contains(&Figure::P50)

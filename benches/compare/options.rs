@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::report::page::SECTIONS;
 use crate::workloads::large::Action;
-use crate::workloads::{Set, Workload};
+use crate::workloads::{Baseline, Set, Workload};
 
 const USAGE: &str = "\
 usage: cargo bench --bench compare -- [OPTIONS]
@@ -27,7 +27,7 @@ usage: cargo bench --bench compare -- [OPTIONS]
                      production: three members, near and distant, large values, a mutex; stages: the
                      CPU of each thread; small: puts and gets of 256 bytes, with the floor; heavy:
                      requests that touch many keys, handshakes; large: a store of gigabytes;
-                     record: the largest, within 2 GB of resident memory; archive, audit, activity,
+                     record: 47 GB on disk, within 2 GB of resident memory; archive, audit, activity,
                      encryption: ours with and without each; restore: an archive's snapshot and
                      restore; fairness: a modest client beside a flood; fleet: a service registry
                      through a rolling restart; moving: ours is started on the directories of the
@@ -57,7 +57,7 @@ usage: cargo bench --bench compare -- [OPTIONS]
                      WORKLOAD/STEP.data
   --call-graph MODE  how perf finds callers (dwarf); fp is cheaper, but needs frame pointers
   --quick            everything once, short, small and by mutual TLS: that it runs, not how fast
-  --markdown FILE    rewrite the sections of this page that the run measures, and their plots; the
+  --markdown FILE    rewrite the sections of this page that the run measures, and its chart; the
                      full tables go to standard output
   --missed FILE      with --markdown, list the missed targets of those sections in this page
   --results FILE     append each result to this file as soon as it is known
@@ -74,7 +74,7 @@ const BRIEF: [&str; 6] = [
 ];
 
 /// The workloads of the set `other` that `--figures` runs, as texts for `--only`.
-const OTHER_FIGURES: [&str; 9] = [
+const OTHER_FIGURES: [&str; 7] = [
     "^range of 1,000, 16 in",
     "^watch fan-out to 1000, 16 in",
     "^Kubernetes API server",
@@ -82,8 +82,6 @@ const OTHER_FIGURES: [&str; 9] = [
     "^three members: failover",
     "^proxy: cached get, 100 in",
     "^proxy: put 256 B",
-    "^scaling by connections",
-    "^scaling by keys",
 ];
 
 /// Sizes of the workloads.
@@ -266,9 +264,8 @@ impl Options {
         if options.references.is_empty() && !dir.is_empty() {
             options.references.push(programs(&dir)?);
         }
-        let is_complete = options.fleet.is_some() && options.also.is_some();
-        if options.figures && (!is_complete || options.references.is_empty()) {
-            return Err(format!("--figures needs --reference, --also and --fleet\n{USAGE}"));
+        if options.figures && (options.fleet.is_none() || options.references.is_empty()) {
+            return Err(format!("--figures needs --reference and --fleet\n{USAGE}"));
         }
         Ok(options)
     }
@@ -332,9 +329,9 @@ impl Options {
             objects: 2_000,
             megabytes: 200,
             large_keys: 2_000_000,
-            max_keys: 1_000_000,
             warm_up: Duration::from_millis(500),
-            length: Duration::from_millis(1_500),
+            length: Duration::from_secs(2),
+            periods: 2,
             ..self.scale.clone()
         };
     }
@@ -375,8 +372,10 @@ impl Options {
     /// Whether the options select this workload.
     pub(crate) fn wants(&self, workload: &Workload) -> bool {
         let title = format!("^{}, {} in flight", workload.name, workload.in_flight);
-        let is_shown =
-            workload.set != Set::Other || OTHER_FIGURES.iter().any(|text| title.contains(text));
+        let is_shown = match workload.set {
+            Set::Other => OTHER_FIGURES.iter().any(|text| title.contains(text)),
+            _ => workload.baseline != Baseline::Floor,
+        };
         self.sets.contains(&workload.set)
             && (!self.figures || is_shown)
             && (!self.proxy_apart || workload.measures_proxy)

@@ -56,6 +56,8 @@ impl Usage {
             resident: bytes("VmRSS:")?,
             anonymous: bytes("RssAnon:")?,
             peak: bytes("VmHWM:")?,
+            // This counts whole pages, and not the file system's journal. After a reboot or a heavy
+            // load, Linux may count over 30 KB for a small append, although it writes less.
             written: io
                 .lines()
                 .find_map(|line| line.strip_prefix("write_bytes: "))?

@@ -1,5 +1,6 @@
 //! Gives the programs their turns at a workload. One that writes gets a fresh server in every
-//! round. Those that only read share one with an aged store.
+//! round. Those that only read share one with an aged store, so the peak memory of a later one also
+//! covers the earlier ones.
 
 use std::cell::RefCell;
 use std::time::Instant;

@@ -1,24 +1,19 @@
 //! The final report: all targets on standard output, and a summary for the manual.
 
-pub(crate) mod curves;
-pub(crate) mod estimate;
 pub(crate) mod machine;
 pub(crate) mod page;
 pub(crate) mod plot;
 pub(crate) mod table;
 pub(crate) mod targets;
 
-use std::path::Path;
-
 use crate::Error;
-use crate::figures::{Figure, Row};
+use crate::figures::Row;
 use crate::options::Options;
 use crate::program::Program;
 use crate::report::targets::{Verdict, verdicts};
 use crate::results::{Results, Run};
-use crate::workloads::{Baseline, Set};
+use crate::workloads::Set;
 
-const CURVES: &str = "scaling.svg";
 const MARK: &str = "<!-- The benchmark writes the rest of this section. -->\n";
 
 /// The options that repeat a run, with placeholders for local paths.
@@ -54,41 +49,27 @@ pub(crate) fn finish(results: &Results, options: &Options) -> Result<(), Error> 
     let wire = results.rows.first().map_or("", |row| row.subject.wire.as_str());
     let rows: Vec<&Row> = results.rows.iter().filter(|row| row.subject.wire == wire).collect();
     let Run { options: given, release, machine } = &results.run;
-    let run = format!("\nVersion {release} on {machine}.\n<!-- {given} -->\n");
+    let mut run = format!("\nVersion {release} on {machine}.\n<!-- {given} -->\n");
+    // A run of all sections names its machine once. Any other run names it in its own sections.
+    if page::SECTIONS.iter().all(|(set, ..)| rows.iter().any(|row| row.subject.set == *set)) {
+        text = with_section(&text, "Method", &std::mem::take(&mut run));
+    }
     for (set, heading, tables) in page::SECTIONS {
         let own: Vec<&Row> = rows.iter().copied().filter(|row| row.subject.set == set).collect();
         if own.is_empty() {
             continue;
         }
-        let mut section = run.clone() + &page::tables(set, tables, &own);
-        if set == Set::Other {
-            section += &plots(&rows, wire, file)?;
-        }
+        let section = run.clone() + &page::tables(set, tables, &own);
         text = with_section(&text, heading, &section);
         if let Some(list) = &options.missed {
             let old = std::fs::read_to_string(list).unwrap_or_default();
             std::fs::write(list, with_section(&old, heading, &missed(set, &verdicts)))?;
         }
     }
+    std::fs::write(file.with_extension("svg"), plot::draw(&text))?;
     std::fs::write(file, text)?;
     println!("written: {}", file.display());
     Ok(())
-}
-
-/// Draws both plots beside `page`, and returns the text that shows them.
-fn plots(rows: &[&Row], wire: &str, page: &Path) -> Result<String, Error> {
-    let select = |wanted: fn(&Row) -> bool| -> Vec<&Row> {
-        rows.iter().copied().filter(|row| wanted(row)).collect()
-    };
-    let plot = page.with_extension("svg");
-    let ratios = select(|row| row.subject.baseline == Baseline::Rivals);
-    std::fs::write(&plot, plot::draw(&ratios, wire))?;
-    let points = select(|row| row.figures().contains(&Figure::Size));
-    std::fs::write(page.with_file_name(CURVES), curves::draw(&points))?;
-    Ok(format!(
-        "\n![How many times better]({})\n\n![CPU per request by connections and by keys]({CURVES})\n",
-        plot.file_name().unwrap_or_default().to_string_lossy()
-    ))
 }
 
 fn cells(verdict: &Verdict) -> String {

@@ -1,38 +1,35 @@
 //! The summary tables for `docs/reference/benchmarks.md`.
 
 use crate::figures::{Figure, Row};
-use crate::report::estimate;
 use crate::workloads::Set;
 use crate::workloads::big::grouped;
 use crate::workloads::ordinary::{IDLE, LOAD};
 use crate::workloads::steady::STEADY;
 
 /// A table line: the start of the workload's title, the figure, and the line's label.
-type Line = (&'static str, Figure, &'static str);
+pub(crate) type Line = (&'static str, Figure, &'static str);
 
 /// A table's corner and its lines. It has a column for each program.
-type Table = (&'static str, &'static [Line]);
+pub(crate) type Table = (&'static str, &'static [Line]);
 
 /// The page's sections: a set, its heading and its tables.
-pub(crate) const SECTIONS: [(Set, &str, &[Table]); 11] = [
+pub(crate) const SECTIONS: [(Set, &str, &[Table]); 10] = [
     (Set::Ordinary, "Ordinary load", ORDINARY),
     (Set::Steady, "Bytes written", WRITTEN),
     (Set::Production, "Three members and large values", PRODUCTION),
     (Set::Aged, "Reads after a restart", AGED),
     (Set::Fleet, "A service registry through a rolling restart", FLEET),
-    (Set::Stages, "With more cores", &[]),
     (Set::Small, "Small requests", SMALL),
     (Set::Heavy, "Heavy requests", HEAVY),
-    (Set::Large, "A large store", SNAPSHOT),
+    (Set::Large, "A large store", &[]),
     (Set::Moving, "Migration", MOVING),
     (Set::Other, "Other loads", OTHER),
 ];
 
 const ORDINARY: &[Table] = &[
     (
-        "three members",
+        "100 puts/s, three members",
         &[
-            (LOAD, Figure::Rate, "puts/s"),
             (LOAD, Figure::Cpu, "server CPU, µs/put"),
             (LOAD, Figure::ResidentMean, "resident memory, MB"),
         ],
@@ -41,194 +38,117 @@ const ORDINARY: &[Table] = &[
         "idle afterwards",
         &[
             (IDLE, Figure::IdleCpu, "server CPU, ms/s"),
-            (IDLE, Figure::Wakeups, "wake-ups of a member/s"),
             (IDLE, Figure::Resident, "resident memory, MB"),
         ],
     ),
-    ("overwrites of 100 KB, one member", &overwrites("overwrites of 100 KB")),
-    ("overwrites of 10 KB, one member", &overwrites("overwrites of 10 KB")),
+    (
+        "overwrites of 100 KB",
+        &[
+            (OVERWRITES, Figure::Rate, "puts/s"),
+            (OVERWRITES, Figure::Cpu, "server CPU, µs/put"),
+            (OVERWRITES, Figure::Written, "bytes to disk for each put"),
+            (OVERWRITES, Figure::Wait, "longest small put, ms"),
+        ],
+    ),
 ];
-
-const fn overwrites(size: &'static str) -> [Line; 4] {
-    [
-        (size, Figure::Rate, "puts/s"),
-        (size, Figure::Cpu, "server CPU, µs/put"),
-        (size, Figure::Written, "bytes to disk for each put"),
-        (size, Figure::Wait, "longest small put, ms"),
-    ]
-}
+const OVERWRITES: &str = "overwrites of 100 KB";
 
 const WRITTEN: &[Table] = &[(
     "six minutes on three members",
-    &[
-        (STEADY, Figure::Rate, "puts/s"),
-        (STEADY, Figure::Written, "bytes to a member's disk for each put"),
-    ],
+    &[(STEADY, Figure::Written, "bytes to a member's disk for each put")],
 )];
 
 const PRODUCTION: &[Table] = &[
     (
-        "three members on loopback",
+        "three members",
         &[
             ("three members: put 256 B, 100 in", Figure::Rate, "puts/s, 100 in flight"),
             ("three members: put 256 B, 100 in", Figure::P99, "p99 latency, µs"),
-            ("three members: put 256 B, 100 in", Figure::Cpu, "server CPU, µs/put"),
+            ("three members: put 256 B, 100 in", Figure::Cpu, "server CPU, µs/put, 100 in flight"),
             ("three members: put 256 B, 1 in", Figure::Rate, "puts/s, 1 in flight"),
-            ("three members: put 256 B, 1 in", Figure::Cpu, "server CPU, µs/put"),
+            ("three members: put 256 B, 1 in", Figure::Cpu, "server CPU, µs/put, 1 in flight"),
             ("three members: linearizable get", Figure::Rate, "gets/s, 100 in flight"),
+            ("mutex", Figure::Rate, "locks/s"),
+            ("mutex", Figure::Cpu, "server CPU, µs/lock"),
         ],
     ),
     (
-        "three members, release build",
+        "three distant members",
         &[
-            (
-                "release build: three members: put 256 B, 100 in",
-                Figure::Rate,
-                "puts/s, 100 in flight",
-            ),
-            ("release build: three members: put 256 B, 100 in", Figure::Cpu, "server CPU, µs/put"),
-            ("release build: three members: put 256 B, 1 in", Figure::Rate, "puts/s, 1 in flight"),
-            ("release build: three members: put 256 B, 1 in", Figure::Cpu, "server CPU, µs/put"),
-        ],
-    ),
-    (
-        "three distant members, median µs",
-        &[
-            ("distant members", Figure::RoundTrip, "round trip"),
-            ("distant members", Figure::Sync, "sync"),
-            ("distant members: put at a follower", Figure::P50, "one put at a follower"),
-            ("distant members: put at the leader, 1 in", Figure::P50, "one put at the leader"),
+            ("distant members: put at a follower", Figure::P50, "one put at a follower, µs"),
+            ("distant members: put at the leader, 1 in", Figure::P50, "one put at the leader, µs"),
             (
                 "distant members: put at the leader, 100 in",
                 Figure::P50,
-                "100 in flight at the leader",
+                "100 in flight at the leader, µs",
             ),
         ],
     ),
     (
-        "50 sessions and one mutex, three members",
-        &[
-            ("mutex", Figure::Rate, "locks/s"),
-            ("mutex", Figure::Cpu, "server CPU, µs/lock"),
-            ("mutex", Figure::ClientBusy, "cores that the clients use"),
-        ],
+        "a burst of puts of 1 MB",
+        &[("put 1 MB", Figure::Rate, "puts/s"), ("put 1 MB", Figure::Cpu, "server CPU, µs/put")],
     ),
-    ("a burst of puts of 1 MB, one member", &values("put 1 MB")),
 ];
-
-const fn values(size: &'static str) -> [Line; 6] {
-    [
-        (size, Figure::Rate, "puts/s"),
-        (size, Figure::Cpu, "server CPU, µs/put"),
-        (size, Figure::ServerBusy, "cores that the server uses"),
-        (size, Figure::ClientBusy, "cores that the client uses"),
-        (size, Figure::DiskSpeed, "disk bandwidth, MB/s"),
-        (size, Figure::OfDiskSpeed, "share of that bandwidth used by values"),
-    ]
-}
 
 const AGED: &[Table] = &[
-    ("default settings", &aged("aged plain: first", "aged plain: lists", "aged plain: gets")),
     (
-        "with our encryption at rest",
-        &aged("aged encrypted: first", "aged encrypted: lists", "aged encrypted: gets"),
-    ),
-    (
-        "ten times as many keys",
-        &aged("aged tenfold: first", "aged tenfold: lists", "aged tenfold: gets"),
-    ),
-    (
-        "200,000 manifests of 1 KiB",
-        &paged("aged small manifests: first", "aged small manifests: pages"),
-    ),
-    (
-        "60,000 manifests of 6 KB",
-        &paged("aged large manifests: first", "aged large manifests: pages"),
-    ),
-];
-
-const fn paged(first: &'static str, later: &'static str) -> [Line; 5] {
-    [
-        (first, Figure::Rate, "first list, keys/s"),
-        (first, Figure::Cpu, "server CPU, µs/key"),
-        (first, Figure::Disk, "database size, MB"),
-        (later, Figure::Rate, "later lists, keys/s"),
-        (later, Figure::Cpu, "server CPU, µs/key"),
-    ]
-}
-
-const fn aged(first: &'static str, lists: &'static str, gets: &'static str) -> [Line; 8] {
-    [
-        (first, Figure::Rate, "first lists, keys/s"),
-        (first, Figure::Cpu, "server CPU, µs/key"),
-        (lists, Figure::Rate, "later lists, keys/s"),
-        (lists, Figure::Cpu, "server CPU, µs/key"),
-        (lists, Figure::Resident, "resident memory, MB"),
-        (gets, Figure::Rate, "gets/s"),
-        (gets, Figure::Cpu, "server CPU, µs/get"),
-        (gets, Figure::Resident, "resident memory, MB"),
-    ]
-}
-
-const SMALL: &[Table] = &[
-    (
-        "operations/s",
+        "200 MB",
         &[
-            ("put 256 B, 1 in", Figure::Rate, "put, 1 in flight"),
-            ("put 256 B, 100 in", Figure::Rate, "put, 100 in flight"),
-            ("linearizable get, 1 in", Figure::Rate, "get, 1 in flight"),
-            ("linearizable get, 100 in", Figure::Rate, "get, 100 in flight"),
+            ("aged plain: first", Figure::Rate, "first lists, keys/s"),
+            ("aged plain: first", Figure::Cpu, "first lists, server CPU, µs/key"),
+            ("aged plain: lists", Figure::Rate, "later lists, keys/s"),
+            ("aged plain: gets", Figure::Rate, "gets/s"),
+            ("aged plain: gets", Figure::Cpu, "server CPU, µs/get"),
+            ("aged plain: gets", Figure::Resident, "resident memory, MB"),
         ],
     ),
     (
-        "µs, 100 in flight",
+        "200 MB, ours encrypted",
         &[
-            ("put 256 B, 100 in", Figure::P99, "put: p99"),
-            ("put 256 B, 100 in", Figure::Cpu, "put: server CPU"),
-            ("linearizable get, 100 in", Figure::P99, "get: p99"),
-            ("linearizable get, 100 in", Figure::Cpu, "get: server CPU"),
+            ("aged encrypted: first", Figure::Rate, "first lists, keys/s"),
+            ("aged encrypted: gets", Figure::Rate, "gets/s"),
         ],
     ),
     (
-        "the release build",
+        "2 GB",
         &[
-            ("release build: put 256 B, 1 in", Figure::Rate, "puts/s, 1 in flight"),
-            ("release build: put 256 B, 100 in", Figure::Rate, "puts/s, 100 in flight"),
-            ("release build: put 256 B, 100 in", Figure::Cpu, "server CPU, µs/put"),
-        ],
-    ),
-    ("operations/s, 100 in flight", &[("floor: put", Figure::Rate, "put")]),
-];
-
-const HEAVY: &[Table] = &[
-    (
-        "operations/s",
-        &[
-            ("catch-up", Figure::Rate, "catch-up"),
-            ("new connection", Figure::Rate, "new connection"),
+            ("aged tenfold: first", Figure::Rate, "first lists, keys/s"),
+            ("aged tenfold: first", Figure::Cpu, "first lists, server CPU, µs/key"),
+            ("aged tenfold: lists", Figure::Rate, "later lists, keys/s"),
+            ("aged tenfold: gets", Figure::Resident, "resident memory, MB"),
         ],
     ),
     (
-        "server CPU, µs/operation",
+        "manifests",
         &[
-            ("keys-only", Figure::Cpu, "keys-only list"),
-            ("new connection", Figure::Cpu, "new connection"),
-        ],
-    ),
-    (
-        "delays",
-        &[
-            ("expiry", Figure::Overdue, "expiry: last key gone, s"),
-            ("expiry", Figure::Left, "expiry: keys left after 5 s"),
-            ("expiry", Figure::Wait, "expiry: longest put, ms"),
-            ("delete of", Figure::Wait, "delete: longest put, ms"),
+            ("aged small manifests: first", Figure::Rate, "200,000 of 1 KiB: first list, keys/s"),
+            ("aged large manifests: first", Figure::Rate, "60,000 of 6 KB: first list, keys/s"),
+            ("aged large manifests: pages", Figure::Rate, "60,000 of 6 KB: later lists, keys/s"),
         ],
     ),
 ];
 
-const SNAPSHOT: &[Table] = &[(
-    "snapshot",
-    &[("snapshot:", Figure::FileSize, "file, MB"), ("snapshot:", Figure::DiskSpeed, "disk, MB/s")],
+const SMALL: &[Table] = &[(
+    "one member",
+    &[
+        ("put 256 B, 1 in", Figure::Rate, "puts/s, 1 in flight"),
+        ("put 256 B, 100 in", Figure::Rate, "puts/s, 100 in flight"),
+        ("put 256 B, 100 in", Figure::Cpu, "server CPU, µs/put, 100 in flight"),
+        ("linearizable get, 1 in", Figure::Rate, "gets/s, 1 in flight"),
+        ("linearizable get, 100 in", Figure::Rate, "gets/s, 100 in flight"),
+        ("linearizable get, 100 in", Figure::Cpu, "server CPU, µs/get, 100 in flight"),
+    ],
+)];
+
+const HEAVY: &[Table] = &[(
+    "heavy requests",
+    &[
+        ("catch-up", Figure::Rate, "catch-up, events/s"),
+        ("new connection", Figure::Rate, "new connections/s"),
+        ("keys-only", Figure::Cpu, "keys-only list, server CPU, µs"),
+        ("expiry", Figure::Left, "expiry, keys left after 5 s"),
+        ("delete of", Figure::Wait, "delete, longest put, ms"),
+    ],
 )];
 
 const FLEET: &[Table] = &[(
@@ -236,42 +156,40 @@ const FLEET: &[Table] = &[(
     &[
         (REGISTRY, Figure::LeasesLost, "leases lost"),
         (REGISTRY, Figure::EventsMissed, "events missed"),
-        (REGISTRY, Figure::Reconnects, "reconnects to running members"),
-        (REGISTRY, Figure::ClientFailures, "failed connections, registrations and watches"),
         (REGISTRY, Figure::Peak, "peak memory, MB"),
-        (REGISTRY, Figure::Duration, "time, s"),
         (REGISTRY, Figure::CpuTime, "server CPU, s"),
     ],
 )];
 const REGISTRY: &str = "registry of 3,000 clients";
 
 const MOVING: &[Table] = &[(
-    "restart or migration",
+    "migration against a restart",
     &[
-        ("move of three members", Figure::Gap, "three members, 100 MB: longest pause, ms"),
-        ("move of three large", Figure::Gap, "three members, 2 GB: longest pause, ms"),
-        ("move of one", Figure::Duration, "one member: time, s"),
-        ("move of one", Figure::Peak, "one member: peak memory, MB"),
+        ("move of three members", Figure::Gap, "three members, 100 MB, pause, ms"),
+        ("move of three large", Figure::Gap, "three members, 2 GB, pause, ms"),
+        ("move of one", Figure::Duration, "one member, 1 GB, time, s"),
     ],
 )];
 
 const OTHER: &[Table] = &[
     (
-        "operations/s",
+        "other loads",
         &[
-            ("range of 1,000, 16 in", Figure::Rate, "range of 1,000"),
-            ("watch fan-out to 1000, 16 in", Figure::Rate, "watch fan-out to 1,000"),
-            ("Kubernetes API server", Figure::Rate, "Kubernetes API server"),
-            ("proxy: cached get, 100 in", Figure::Rate, "proxy: cached get"),
-            ("proxy: put 256 B, 100 in", Figure::Rate, "proxy: put"),
+            ("range of 1,000, 16 in", Figure::Rate, "ranges of 1,000 keys/s"),
+            ("watch fan-out to 1000, 16 in", Figure::Rate, "events/s to 1,000 watchers"),
+            ("Kubernetes API server", Figure::Rate, "Kubernetes API server, writes/s"),
+            ("proxy: cached get, 100 in", Figure::Rate, "gRPC proxy, cached gets/s"),
+            ("proxy: put 256 B, 100 in", Figure::Rate, "gRPC proxy, puts/s"),
+            ("three members: failover", Figure::Failover, "leader killed, pause, ms"),
         ],
     ),
     (
-        "memory and pauses",
+        "500,000 keys",
         &[
-            ("500,000 keys", Figure::Resident, "500,000 keys: resident, MB"),
-            ("500,000 keys", Figure::DefragGap, "500,000 keys: defragmentation: pause, ms"),
-            ("three members: failover", Figure::Failover, "leader killed: pause, ms"),
+            ("500,000 keys", Figure::Resident, "resident memory, MB"),
+            ("500,000 keys", Figure::DefragGap, "defragmentation, pause, ms"),
+            ("range of 1,000 after a restart", Figure::Rate, "ranges/s after a restart"),
+            ("range of 1,000 after a restart", Figure::P99, "ranges after a restart, p99, µs"),
         ],
     ),
 ];
@@ -281,11 +199,7 @@ const STEPS: [Figure; 4] = [Figure::Duration, Figure::CpuTime, Figure::Peak, Fig
 
 /// The tables of a set. What was not measured is left out.
 pub(crate) fn tables(set: Set, tables: &[Table], rows: &[&Row]) -> String {
-    let steps = match set {
-        Set::Large => steps(rows),
-        Set::Stages => estimate::bottlenecks(rows),
-        _ => String::new(),
-    };
+    let steps = if set == Set::Large { steps(rows) } else { String::new() };
     tables.iter().filter_map(|table| by_program(rows, table)).fold(steps, |all, one| all + &one)
 }
 
@@ -304,7 +218,7 @@ fn by_program(rows: &[&Row], (corner, lines): &Table) -> Option<String> {
             let ratio =
                 row.ratios(*figure).pop().filter(|ratio| ratio.is_finite() && figure.compares());
             columns.push("ratio".to_owned());
-            cells.push(ratio.map_or_else(|| "-".to_owned(), |ratio| format!("{ratio:.2}")));
+            cells.push(ratio.map_or_else(|| "-".to_owned(), show_ratio));
         }
         let table = text.get_or_insert_with(|| head(corner, &columns));
         *table += &format!("| {label} | {} |\n", cells.join(" | "));
@@ -339,4 +253,18 @@ fn cells(row: &Row, figure: Figure) -> Vec<String> {
         None => figure.show(value),
     };
     row.medians(figure).into_iter().zip(row.errors()).map(show).collect()
+}
+
+/// With two decimals, or with two significant digits if that needs more decimals.
+fn show_ratio(ratio: f64) -> String {
+    let decimals = if ratio > 0.0 { (1.0 - ratio.log10().floor()).max(2.0) as usize } else { 2 };
+    format!("{ratio:.decimals$}")
+}
+
+/// The ratio that `page` shows in the line `label` of the table `corner`.
+pub(crate) fn shown_ratio(page: &str, corner: &str, label: &str) -> Option<f64> {
+    let (_, rest) = page.split_once(&format!("\n\n| {corner} |"))?;
+    let mut lines = rest.lines().skip(1).take_while(|line| line.starts_with('|'));
+    let line = lines.find(|line| line.starts_with(&format!("| {label} |")))?;
+    line.rsplit('|').nth(1)?.trim().parse().ok()
 }

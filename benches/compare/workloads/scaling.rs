@@ -14,10 +14,9 @@ use crate::workloads::requests::{self, KEYS, Operation};
 
 const IN_FLIGHT: usize = 100;
 /// The two axes. A row is named "<operation> by <axis>".
-pub(crate) const CONNECTIONS: &str = "connections";
-pub(crate) const STORED: &str = "keys";
-pub(crate) const OPERATIONS: [(&str, Operation); 2] =
-    [("get", Operation::Get), ("put", Operation::Put)];
+const CONNECTIONS: &str = "connections";
+const STORED: &str = "keys";
+const OPERATIONS: [(&str, Operation); 2] = [("get", Operation::Get), ("put", Operation::Put)];
 
 /// Measures a small store over a growing number of connections.
 pub(crate) async fn by_connections(

@@ -1,5 +1,5 @@
-//! Workload: the CPU that each kind of the leader's threads spends on a put, from which the report
-//! estimates the rate at which it would saturate.
+//! Workload: the CPU that each kind of the leader's threads spends on a put. The kind that
+//! spends the most for each of its threads would saturate first on a machine with more cores.
 
 use std::collections::BTreeMap;
 
