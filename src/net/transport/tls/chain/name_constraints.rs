@@ -3,6 +3,10 @@
 //! They bind the DNS names, IP addresses, email addresses and URIs among the alternative names of
 //! every certificate below the CA. A domain always includes its subdomains. Constraints on other
 //! kinds of names, such as `directoryName`, are ignored unless the extension is critical.
+//!
+//! Some names cannot be checked against a constraint, such as a URI without a host or an email
+//! address with a quoted local part. Unlike Go, this module accepts such a name unless a CA has a
+//! constraint for the same kind of name.
 
 use std::net::IpAddr;
 
