@@ -10,7 +10,7 @@ use etcd_base::tasks::{Stage, Supervisor};
 use etcd_base::telemetry::metrics::Registry;
 use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
 use etcd_base::types::clock::unix_time;
-use etcd_cluster::startup::{Identity, keep_member_file, peer_url_mismatch};
+use etcd_cluster::startup::{AFTER_TLS_CHANGE, Identity, keep_member_file, peer_url_mismatch};
 use etcd_config::Config;
 use etcd_consensus::{Change, ChangeError, Node};
 use etcd_installation::Advice;
@@ -99,7 +99,11 @@ pub(super) async fn warn_if_moved(config: &Config, node: &Node) {
     if !updates_itself(config, node)
         && let Some(moved) = peer_url_mismatch(config, node.id(), &own.peer_urls).await
     {
-        let hint = Hints::of_this_process(config).after_move("to change the member list");
+        let hint = if moved.is_only_tls {
+            Some(format!("if the cluster has no quorum, {AFTER_TLS_CHANGE}"))
+        } else {
+            Hints::of_this_process(config).after_move("to change the member list")
+        };
         tracing::warn!(
             "local-member-id" = %node.id(),
             "listed-peer-urls" = own.peer_urls.join(","),

@@ -69,6 +69,11 @@ impl Url {
         Self { scheme, authority: self.authority.clone() }
     }
 
+    /// Whether one of the two has TLS, and they are otherwise the same.
+    pub fn differs_only_in_tls(&self, other: &Self) -> bool {
+        self != other && self.without_tls() == other.without_tls()
+    }
+
     /// Parses one URL, ignoring surrounding whitespace.
     pub fn parse(text: &str) -> Result<Self, UrlError> {
         let text = text.trim();

@@ -31,7 +31,7 @@ pub use inquiry::Inquiry;
 pub use lost_data::{mark_lost, remember_contact};
 pub use member_file::keep_member_file;
 pub use nearby::MemberData;
-pub use peer_urls::{local_address, peer_url_mismatch};
+pub use peer_urls::{AFTER_TLS_CHANGE, local_address, peer_url_mismatch};
 pub use probe::peer_credentials;
 pub use programs::{Missing, PREPARED_PATH, Prepared, go_members, wait_for_majority};
 pub use proxied_cluster::{ClusterUrls, cluster_urls, initial_peer_urls};

@@ -31,7 +31,14 @@ pub struct PeerUrlMismatch {
     pub to: String,
     /// The `etcdctl` command that updates the member list.
     pub command: String,
+    /// Whether the member is at its listed address, and has only changed between `http` and `https`.
+    pub is_only_tls: bool,
 }
+
+/// The way back for members that have changed between `http` and `https` before the member list.
+pub const AFTER_TLS_CHANGE: &str = "start each member with its listed peer URLs again, which loses \
+    nothing. Then, for one member at a time, run `etcdctl member update` with the new URL, and \
+    restart that member with it";
 
 /// Compares the configured peer URLs of a restarted member with its entry in the member list, which
 /// alone counts by then. A member added later would get the old URL and wait there for ever.
@@ -51,7 +58,9 @@ pub async fn peer_url_mismatch(
     let endpoint = config.member.advertise_client_urls.first();
     let endpoint = endpoint.map(|url| format!("--endpoints={url} ")).unwrap_or_default();
     let command = format!("etcdctl {endpoint}member update {id} --peer-urls={to}");
-    Some(PeerUrlMismatch { to, command })
+    let is_only_tls =
+        configured.iter().all(|url| listed.iter().any(|it| it.differs_only_in_tls(url)));
+    Some(PeerUrlMismatch { to, command, is_only_tls })
 }
 
 /// The peer URLs to compare with the member list: the advertised ones. If those are the default:

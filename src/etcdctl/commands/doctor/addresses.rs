@@ -32,10 +32,25 @@ pub(super) fn if_all_have_moved(survey: &Survey) -> Option<Vec<String>> {
         if member.peer_ur_ls.iter().any(|listed| Url::parse(listed).is_ok_and(|it| it == *url)) {
             return None;
         }
-        let listed = member.peer_ur_ls.join(",");
-        evidence.push(format!("{} runs at {url}, but is listed at {listed}", name_of(member)));
+        evidence.push(runs_at(member, url));
     }
     (!evidence.is_empty()).then_some(evidence)
+}
+
+/// Where members respond that have changed between `http` and `https` before the member list.
+pub(super) fn with_other_scheme(survey: &Survey) -> Vec<String> {
+    let evidence = survey.standings.iter().filter_map(|(url, standing)| {
+        let member = survey.members.iter().find(|member| member.id == standing.member)?;
+        let listed = Vec::from_iter(member.peer_ur_ls.iter().filter_map(|it| Url::parse(it).ok()));
+        let has_changed =
+            !listed.contains(url) && listed.iter().any(|it| it.differs_only_in_tls(url));
+        has_changed.then(|| runs_at(member, url))
+    });
+    evidence.collect()
+}
+
+fn runs_at(member: &Member, url: &Url) -> String {
+    format!("{} runs at {url}, but is listed at {}", name_of(member), member.peer_ur_ls.join(","))
 }
 
 /// Adds the steps for members that have all moved. The recovery runs on `machine`.

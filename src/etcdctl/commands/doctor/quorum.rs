@@ -9,6 +9,7 @@ use super::report::Report;
 use super::survey::{Probe, Seen, Survey, name_of};
 use etcd_admin::checklist::{Finding, Severity};
 use etcd_base::types::url::Url;
+use etcd_cluster::startup::AFTER_TLS_CHANGE;
 use etcd_installation::Advice;
 use etcd_proto::etcdserverpb::Member;
 
@@ -203,6 +204,10 @@ pub(super) fn no_quorum(survey: &Survey, evidence: impl Iterator<Item = String>)
     let finding = Finding::new(Severity::Critical, "no-quorum", summary).evidence(evidence);
     if let Some(pods) = &survey.pods {
         return pods.recover(finding);
+    }
+    let changed = addresses::with_other_scheme(survey);
+    if !changed.is_empty() {
+        return finding.evidence(changed).advice(format!("First {AFTER_TLS_CHANGE}."));
     }
     if let Some(evidence) = addresses::if_all_have_moved(survey).filter(|_| !is_forming(survey)) {
         return after_move(survey, finding.evidence(evidence));
