@@ -100,6 +100,10 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
     let mut is_outnumbered = false;
     for (url, failure) in &handshakes.0 {
         let member = survey.members.iter().find(|it| it.peer_ur_ls.contains(&url.to_string()));
+        if let Some(member) = member.filter(|_| has_odd_trust(facts, failure)) {
+            report.add(distrustful(survey, member, url));
+            continue;
+        }
         let HandshakeFailure::Untrusted(why) = failure else {
             own.push(format!("{url} refuses this machine's certificate"));
             continue;
@@ -144,6 +148,31 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
             wrong(survey, name, own, &service.installation)
         });
     }
+}
+
+/// Whether a member does not know the CA of this machine's certificate, which a majority accepts.
+fn has_odd_trust(facts: &Facts, failure: &HandshakeFailure) -> bool {
+    let Facts { survey, handshakes, .. } = facts;
+    let accepts = |member: &&Member| {
+        !handshakes.explains(member) && survey.probe_of(member.id).is_some_and(|it| it.has_leader)
+    };
+    *failure == HandshakeFailure::Certificate("UnknownCA".to_owned())
+        && 2 * survey.voters().filter(accepts).count() > survey.voters().count()
+}
+
+fn distrustful(survey: &Survey, member: &Member, url: &Url) -> Finding {
+    let name = name_of(member);
+    let summary = format!("{name} does not trust the CA of this machine's peer certificate.");
+    Finding::new(Severity::Critical, "peer-certificate", summary)
+        .evidence([format!("{url} refuses this machine's certificate, which a majority accepts")])
+        .advise(
+            format!(
+                "Give {name} the same --peer-trusted-ca-file as the other members. Then, on its \
+                 machine:"
+            ),
+            &Advice::Restart,
+            &survey.installation_of(member),
+        )
 }
 
 fn describe(why: &VerifyFailure) -> String {

@@ -106,6 +106,50 @@ async fn a_wrong_peer_certificate_is_named_from_both_sides() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_trusts_another_ca_is_named_instead_of_a_valid_certificate() {
+    let mut cluster = Cluster::start(Plan::of(3).with_mutual_tls()).await;
+    cluster.stop(2);
+    let flag = format!("--peer-trusted-ca-file={}", cluster.pki().file("stranger.crt").display());
+    cluster.members[2].bootstrap.push(flag);
+    cluster.launch(2);
+    let mut operator = Operator::beside(&cluster, 0);
+    operator.set("ETCDCTL_COMMAND_TIMEOUT", "5s");
+    let found = operator.finds("peer-certificate", "m2 does not trust the CA");
+    assert_has(&found["remedies"], "Give m2 the same --peer-trusted-ca-file");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_that_changed_to_https_before_their_list_go_back_instead_of_recovering() {
+    let mut cluster = Cluster::start(Plan::of(3)).await;
+    cluster.etcdctl(0, &["put", "key", "value"]);
+    let restart_with = |cluster: &mut Cluster, scheme, flags: &[&str]| {
+        for member in 0..3 {
+            cluster.kill(member);
+            cluster.members[member].set_peer_scheme(scheme);
+        }
+        for member in 0..3 {
+            let entries = format!("--initial-cluster={}", cluster.entries(0..3));
+            let flags = flags.iter().map(ToString::to_string);
+            cluster.members[member].bootstrap = flags.chain([entries]).collect();
+            cluster.launch(member);
+        }
+    };
+    restart_with(&mut cluster, "https", &["--peer-auto-tls"]);
+    let mut operator = Operator::beside(&cluster, 0);
+    operator.set("ETCDCTL_COMMAND_TIMEOUT", "5s");
+    let found = operator.finds("no-quorum", "m0 runs at https:");
+    assert_has(&found["remedies"], "with its listed peer URLs again");
+    assert_lacks(&found["remedies"], "recover");
+    let member = &cluster.members[0];
+    eventually("the hint", || member.has_logged("with its listed peer URLs again").then_some(()));
+    assert!(!member.has_logged("etcd recover"));
+
+    restart_with(&mut cluster, "http", &[]);
+    cluster.wait_ready(1).await;
+    assert_has(&cluster.etcdctl(1, &["get", "key"]), "value");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn files_of_another_user_than_the_service_get_their_chown() {
     let mut cluster = Cluster::start(Plan::of(1).with_mutual_tls()).await;
     cluster.stop(0);
