@@ -35,7 +35,8 @@ certificates from every issuer and, for a member, its admin certificate. If a cl
 share the name, only the client is revoked; `etcd leave` retires the member.
 
 Revoking a FILE also revokes earlier and later renewals of the certificate. Revoking a SERIAL does
-not. If the holder keeps a valid certificate, the command names it and exits with 1.
+not. If the holder keeps a valid certificate, the command names it and exits with 1, unless
+the holder is this machine's `admin`.
 
 You need --accept-loss to revoke a certificate that a live quorum needs. On a terminal or with --yes,
 you also need it for this machine's `admin`, and for any peer certificate if no member responds.",
