@@ -1,6 +1,6 @@
 //! `etcd help`, and the hint for a word that is not a command of `etcd`.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 
 use crate::daemon::ETCD;
 use etcd_base::args::help::{Padding, columns};
@@ -23,6 +23,14 @@ pub fn resolve(topic: &[OsString]) -> Result<Vec<OsString>, Exit> {
         return Err(Exit { code: 2, stdout: String::new(), stderr });
     };
     Ok(command.path.split_whitespace().chain(["--help"]).map(OsString::from).collect())
+}
+
+pub(crate) fn is_help_flag(word: &OsStr) -> bool {
+    matches!(word.to_str(), Some("-h" | "-help" | "--help"))
+}
+
+pub(crate) fn asks_for_help(word: &OsStr) -> bool {
+    word == "help" || is_help_flag(word)
 }
 
 /// The line to print after the server has refused `arguments`, if they begin with an unknown command.

@@ -5,9 +5,10 @@ pub(crate) mod change;
 pub(crate) mod problems;
 pub(crate) mod setup;
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::fmt::Write as _;
 
+use crate::daemon_help::{asks_for_help, is_help_flag};
 use crate::key_advice::advise_for;
 use etcd_base::memory;
 use etcd_base::types::clock::unix_time;
@@ -51,13 +52,11 @@ pub fn run(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -
             Err(reason) => end(1, String::new(), format!("{reason}\n")),
         },
         (Some("check"), [file]) => check(&file.to_string_lossy(), &Launch::new(&[], env)),
-        (Some("help" | "-h" | "-help" | "--help"), []) => end(0, USAGE.into(), String::new()),
+        (Some(_), _) if args.iter().all(|word| asks_for_help(word)) => {
+            end(0, USAGE.into(), String::new())
+        }
         _ => end(2, String::new(), USAGE.into()),
     }
-}
-
-fn is_help_flag(word: &OsStr) -> bool {
-    matches!(word.to_str(), Some("-h" | "-help" | "--help"))
 }
 
 fn end(code: i32, stdout: String, stderr: String) -> Exit {

@@ -36,6 +36,7 @@ fn every_command_has_help() {
         assert!(help.contains("Example:") && help.contains("--output"), "{help}");
         assert_eq!(run(&["help", name]).stdout, help);
     }
+    assert_eq!(run(&["help", "--help"]).good().stdout, overview);
     assert_eq!(run(&[]).code, Some(2));
     let unknown = run(&["rotate"]);
     assert_eq!(unknown.code, Some(2));
