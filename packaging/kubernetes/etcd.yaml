@@ -314,7 +314,7 @@ subjects:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: etcd-label-9d562f57
+  name: etcd-label-6851f72a
   labels:
     app.kubernetes.io/instance: etcd
     app.kubernetes.io/name: etcd-label
