@@ -29,7 +29,7 @@ pub(crate) fn is_help_flag(word: &OsStr) -> bool {
     matches!(word.to_str(), Some("-h" | "-help" | "--help"))
 }
 
-pub(crate) fn asks_for_help(word: &OsStr) -> bool {
+pub(crate) fn is_help_word(word: &OsStr) -> bool {
     word == "help" || is_help_flag(word)
 }
 

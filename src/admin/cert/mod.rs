@@ -19,7 +19,7 @@ use etcd_command::help;
 use etcd_command::output::{show_exit, show_help};
 use etcd_config::Exit;
 
-use crate::daemon_help::asks_for_help;
+use crate::daemon_help::is_help_word;
 
 /// Responds to the `words` after `etcd cert` if they do not begin with a subcommand.
 pub(crate) fn explain(words: &[OsString]) -> Result<(), Failure> {
@@ -28,7 +28,7 @@ pub(crate) fn explain(words: &[OsString]) -> Result<(), Failure> {
             let stderr = help::render(&GROUP);
             return show_exit(&Exit { code: USAGE_EXIT_CODE, stdout: String::new(), stderr });
         }
-        _ if words.iter().all(|word| asks_for_help(word)) => {
+        _ if words.iter().all(|word| is_help_word(word)) => {
             return show_help(&help::render(&GROUP));
         }
         [word, name] if word == "help" => match find_exact(&GROUP, &words[1..]) {

@@ -8,7 +8,7 @@ pub(crate) mod setup;
 use std::ffi::OsString;
 use std::fmt::Write as _;
 
-use crate::daemon_help::{asks_for_help, is_help_flag};
+use crate::daemon_help::{is_help_flag, is_help_word};
 use crate::key_advice::advise_for;
 use etcd_base::memory;
 use etcd_base::types::clock::unix_time;
@@ -52,7 +52,7 @@ pub fn run(args: &[OsString], env: impl IntoIterator<Item = (String, String)>) -
             Err(reason) => end(1, String::new(), format!("{reason}\n")),
         },
         (Some("check"), [file]) => check(&file.to_string_lossy(), &Launch::new(&[], env)),
-        (Some(_), _) if args.iter().all(|word| asks_for_help(word)) => {
+        (Some(_), _) if args.iter().all(|word| is_help_word(word)) => {
             end(0, USAGE.into(), String::new())
         }
         _ => end(2, String::new(), USAGE.into()),
