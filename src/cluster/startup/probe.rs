@@ -44,13 +44,14 @@ impl<'a> Dialer<'a> {
     }
 }
 
-/// The credentials with which a command calls the peer ports in the member's place.
+/// The credentials with which a command calls the peer ports in the member's place. Members
+/// with `--peer-auto-tls` demand no certificate, so the command needs none from the data directory.
 pub fn peer_credentials(config: &Config) -> Result<Option<Credentials>, TlsError> {
-    let open = |_| {
+    let open = || {
         let metrics = Metrics::new(&Registry::new());
         Credentials::open_for_peers(config.peer_tls.clone(), config.tls.clone(), metrics)
     };
-    config.peer_tls.cert_file.as_ref().map(open).transpose()
+    (config.peer_tls.cert_file.is_some() || config.peer_tls.auto).then(open).transpose()
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]

@@ -1,6 +1,6 @@
 //! A peer port with TLS that does not verify certificates, and one that is all that doctor can read.
 
-use super::{Operator, assert_has, finding};
+use super::{Operator, advised, assert_has, finding};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::pki::Pki;
 use crate::support::server::{Kind, Server};
@@ -37,4 +37,19 @@ async fn a_healthy_member_whose_client_certificate_doctor_lacks_is_only_not_chec
     let report = operator.until("the peer port's word", |it| it["members_may_fail"].is_u64());
     assert_eq!(report["status"], "unknown", "{report}");
     assert_has(&report["not_checked"], "--cert=CERT --key=KEY");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_with_peer_auto_tls_is_repaired_after_the_loss_of_its_disk() {
+    let flags = ["--peer-auto-tls", "--member-file=member.json"];
+    let mut cluster = Cluster::start(Plan::of(3).encrypted_among_members().flags(&flags)).await;
+    cluster.etcdctl(0, &["put", "key", "value"]);
+    cluster.stop(2);
+    std::fs::remove_dir_all(cluster.members[2].data()).unwrap();
+    let operator = Operator::beside(&cluster, 2);
+    operator.write("state", "ActiveState=failed\n");
+    let found = operator.finds("service", "etcd rejoin");
+    operator.succeed(&advised(&found, "rejoin"));
+    cluster.restart(2).await;
+    assert_has(&cluster.etcdctl(2, &["get", "key"]), "value");
 }
