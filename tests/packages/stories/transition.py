@@ -254,7 +254,8 @@ def survives_a_power_loss_between_two_units(lab: Lab) -> None:
     script.write_text(text)
     power_on(db2)
     db2.run("! systemctl start etcd && systemctl start etcd3 && ! systemctl is-active etcd3")
-    require("join-unfinished" in findings(db2), f"doctor finds {findings(db2)}")
+    found = findings(db2)
+    require("join-unfinished" in found and "denied" not in found, f"doctor finds {found}")
     for command in ("etcd rejoin", "etcd cert transition status"):
         db2.fails(command, "repeat that command")
     db2.run(f"etcd join {token}")

@@ -27,6 +27,11 @@ pub(super) fn check(facts: &Facts, report: &mut Report) -> bool {
         report.add_all(facts.joining.as_ref().map(|(key, on)| unfinished_join(key, false, on)));
         return facts.joining.is_some();
     };
+    // The unit is half written, so any other cure would fail.
+    if let Some(blocker) = service.is_unit().then(takeover_blocker).flatten() {
+        report.add(unfinished_takeover(&blocker));
+        return true;
+    }
     let on = &service.installation;
     settings(service, report);
     if let Some(units) = &found.units {
@@ -53,10 +58,6 @@ pub(super) fn check(facts: &Facts, report: &mut Report) -> bool {
             "If the member already serves the data that you wanted to recover, delete the \
                 directory `recovering` instead.",
         ));
-    }
-    if let Some(blocker) = service.is_unit().then(takeover_blocker).flatten() {
-        report.add(unfinished_takeover(&blocker));
-        return true;
     }
     let has_data = found.start.as_ref().is_none_or(|start| start.has_data);
     // A member of a larger cluster may have tried a token only for new certificates.
