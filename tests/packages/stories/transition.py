@@ -210,6 +210,9 @@ def renews_two_months_later(lab: Lab) -> None:
 def refuses_mistakes(lab: Lab) -> None:
     db1, db2, db3 = lab.three()
     db2.fails("etcd init", "db1 has been taken over already")
+    printed = db1.run("etcd cert token create --role member --name etcd2 2>&1")
+    require('no member is named "etcd2"' in printed, f"a token for a stranger gets no warning: {printed}")
+    db1.run(printed.split("If you meant one of them, run `")[1].split("`")[0])
     db2.fails(f"etcd join {db1.token('--role member --name db3')}", 'this machine is the member "db2"')
     db2.fails(f"etcd join {db1.token('--role member --name db2')} --address 127.0.0.1", "leave out --address")
     db1.fails("etcd cert transition finish --accept-loss access", "db2 has not been taken over")

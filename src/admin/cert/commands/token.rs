@@ -11,6 +11,7 @@ use crate::cert::copied_ca;
 use crate::error::CommandError;
 use crate::handler::{command, perform};
 use crate::machine::Machine;
+use crate::machine::voters::Voters;
 use crate::report::Report;
 use etcd_base::args::{Flag, flags, octal};
 use etcd_base::types::go_formats;
@@ -141,7 +142,28 @@ fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
     tokens.sweep(&pki, context.now)?;
     tokens.create(&pki, &record)?;
     let token = Token { issuers, root, id, secret, role, name, can_issue, standby, prepared: None };
-    Ok(describe(&token, &record, &context::installation(pki.layout(), context)))
+    let mut report = describe(&token, &record, &context::installation(pki.layout(), context));
+    if role == Role::Member
+        && pki.is_in_transition()?
+        && let Some(names) = member_names(pki.layout(), context)
+        && !names.contains(&token.name)
+    {
+        report.warn(format!(
+            "no member is named {:?}, and no new member can join until the transition to mutual TLS \
+             has ended. The members are {}. If you meant one of them, run `etcd cert token revoke {}`, \
+             and create a token with that name",
+            token.name,
+            names.join(", "),
+            token.id
+        ));
+    }
+    Ok(report)
+}
+
+fn member_names(layout: &Layout, context: &Context) -> Option<Vec<String>> {
+    let config = Machine::find(layout.clone(), None, context).ok()?.config().ok()?;
+    let voters = Voters::around(&config).ok()??;
+    Some(voters.members.into_iter().map(|member| member.name).collect())
 }
 
 /// The report of a new token, with what to do next.
