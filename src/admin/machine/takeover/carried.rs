@@ -63,6 +63,7 @@ pub(super) struct Carried {
     pub(super) variables: String,
     /// Whether other users must not read `variables`.
     pub(super) has_secrets: bool,
+    pub(super) user: String,
     pub(super) drop_in: String,
     /// What the new unit does not do, as names of directives and settings.
     pub(super) dropped: Vec<String>,
@@ -111,11 +112,13 @@ impl Carried {
                 error.text
             ))
         })?;
+        let user = user_name(on.user.as_deref().unwrap_or("root"));
         Ok(Self {
             yaml,
             variables: with_comments_of(VARIABLES_FILE.as_ref(), &lines)?,
             has_secrets,
-            drop_in: drop_in(on, has_relative_paths),
+            drop_in: drop_in(on, &user, has_relative_paths),
+            user,
             dropped,
             names: given.iter().map(|it| it.name).collect(),
         })
@@ -210,17 +213,16 @@ fn own_directives<'a>(
 }
 
 /// Keeps the member's user, so that no file changes its owner, and what else its unit has said.
-fn drop_in(on: &Installation, has_relative_paths: bool) -> String {
+fn drop_in(on: &Installation, user: &str, has_relative_paths: bool) -> String {
     let mut lines =
         vec!["# From the unit that this member had before `etcd init` or `etcd join`.".to_owned()];
     let mut directives =
         Vec::from_iter(on.unit().into_iter().flat_map(|unit| own_directives(on, unit)));
     directives.retain(|(_, key, _)| !OWN_DIRECTIVES.iter().any(|own| key.starts_with(own)));
-    let user = user_name(on.user.as_deref().unwrap_or("root"));
     let has_group = directives.iter().any(|(_, key, _)| *key == "Group");
     directives.retain(|(_, key, _)| *key != "User");
     if user != "etcd" {
-        directives.push(("Service", "User", &user));
+        directives.push(("Service", "User", user));
         directives.extend((!has_group).then_some(("Service", "Group", "")));
     }
     let directory = on.launch.directory.display().to_string();

@@ -236,6 +236,9 @@ impl Takeover<'_> {
             (None, _) => format!("create CAs and certificates in {dir}"),
         });
         plan.change(format!("move the member and its settings to the package's unit, and keep the old files in {SAVED_DIR}"));
+        if carried.user != "etcd" {
+            plan.change(format!("keep running the member as the user {}", carried.user));
+        }
         if !carried.dropped.is_empty() {
             plan.change(format!("not carry over {}", carried.dropped.join(", ")));
         }
@@ -274,7 +277,7 @@ impl Takeover<'_> {
         let unit = new_unit(self.context)?;
         carried.check(&self.old, &unit)?;
         if let Some(cure) = unit.denial().and_then(|denial| denial.command) {
-            eprintln!("opening the sandbox: {cure}");
+            eprintln!("running this command to open the sandbox: {cure}");
             systemctl::run("sh", &["-c", &cure])?;
         }
         let unit = new_unit(self.context)?;
