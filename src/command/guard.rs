@@ -12,9 +12,11 @@ pub const YES: Flag<bool> = Flag::new(
     "yes",
     "Never prompt. Fail if the command risks a loss that --accept-loss does not list.",
 );
-pub const ACCEPT_LOSS: Flag<Vec<String>> =
-    Flag::new("accept-loss", "Continue even if the command causes these kinds of loss.")
-        .placeholder("quorum,data,…");
+pub const ACCEPT_LOSS: Flag<Vec<String>> = Flag::new(
+    "accept-loss",
+    "Continue despite these kinds of loss: quorum, data, access, encryption.",
+)
+.placeholder("KIND,…");
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Harm {
