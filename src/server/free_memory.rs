@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use mimalloc::sys::{mi_option_arena_purge_immediate_size, mi_option_purge_delay};
 
+use etcd_base::memory;
 use etcd_base::tasks::blocking::run_blocking;
 use etcd_base::tasks::{Stage, Supervisor, until_tick};
 use etcd_state::Reader;
@@ -36,7 +37,7 @@ pub(super) fn start(supervisor: &Supervisor) -> io::Result<()> {
     mimalloc::option_set(mi_option_arena_purge_immediate_size, PURGED_AT_ONCE_KIB);
     supervisor.thread("free-memory", Stage::Storage, |stop| {
         while !stop.wait(until_tick(INTERVAL)) {
-            mimalloc::collect(false);
+            memory::purge_expired();
         }
     })
 }
@@ -73,6 +74,6 @@ pub(super) fn collect_if_requested() {
     thread_local!(static SERVED: Cell<u64> = const { Cell::new(0) });
     let requests = REQUESTS.load(Ordering::Relaxed);
     if SERVED.replace(requests) != requests {
-        mimalloc::collect(true);
+        memory::purge();
     }
 }

@@ -188,9 +188,19 @@ pub fn room() -> Option<Room> {
     Some(Room::new(limit, free, available.is_some()))
 }
 
+/// mimalloc skips a purge while another thread purges. The caller would then measure free memory as used.
+static PURGING: Mutex<()> = Mutex::new(());
+
 /// Returns to the kernel what the allocator would keep for a second. That takes milliseconds.
 pub fn purge() {
+    let _alone = PURGING.lock();
     mimalloc::collect(true);
+}
+
+/// Like [`purge`], for only the memory that the allocator has kept for long enough.
+pub fn purge_expired() {
+    let _alone = PURGING.lock();
+    mimalloc::collect(false);
 }
 
 /// Fixes the limit and logs it. A server calls this before anything uses [`shares()`].

@@ -36,6 +36,8 @@ pub(super) struct Pool {
     pub(super) sending: AtomicUsize,
     /// Notified when so much is in use that the size must be kept current.
     pub(super) in_demand: Notify,
+    /// Held for a measurement, so that an earlier one cannot overwrite the result of a later one.
+    pub(super) measuring: Mutex<()>,
     /// Empties the caches. It is set if the size follows the memory of the process.
     pub(super) release_caches: OnceLock<Weak<dyn Fn() + Send + Sync>>,
 }
@@ -91,6 +93,7 @@ impl Pool {
             hints: Hints::default(),
             sending: AtomicUsize::new(0),
             in_demand: Notify::new(),
+            measuring: Mutex::new(()),
             release_caches: OnceLock::new(),
         };
         pool.update(|_| ());

@@ -88,6 +88,7 @@ impl Pool {
         let Some(release_caches) = self.release_caches.get().and_then(Weak::upgrade) else {
             return;
         };
+        let _alone = self.measuring.lock();
         if !self.resize() && !needs_all {
             return;
         }
