@@ -4,6 +4,7 @@ use super::{Operator, advised, assert_has, finding};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::pki::Pki;
 use crate::support::server::{Kind, Server};
+use crate::support::wait::eventually;
 
 #[test]
 fn log_and_doctor_name_a_peer_port_without_a_ca() {
@@ -51,5 +52,6 @@ async fn a_member_with_peer_auto_tls_is_repaired_after_the_loss_of_its_disk() {
     let found = operator.finds("service", "etcd rejoin");
     operator.succeed(&advised(&found, "rejoin"));
     cluster.restart(2).await;
-    assert_has(&cluster.etcdctl(2, &["get", "key"]), "value");
+    let read = || operator.run("etcdctl get key --print-value-only").stdout;
+    eventually("the promoted member's data", || (read().trim() == "value").then_some(()));
 }
