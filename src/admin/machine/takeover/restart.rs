@@ -60,7 +60,12 @@ impl Restart<'_> {
                 if self.layout.has_ca() {
                     RootLogin::new(self.config, self.layout)?.add_service_users(report)?;
                 }
-                systemctl::retry_first_backup();
+                // The backups of an aborted transition have other CAs.
+                if old.is_some() {
+                    systemctl::start_backup();
+                } else {
+                    systemctl::retry_first_backup();
+                }
             }
             None => report.say("etcd.service is running, and votes once a majority of the members has been taken over"),
         }
