@@ -3,12 +3,6 @@
 //! They need neither root nor a real etcd. Each module has a namesake in `tests/it`, which tests
 //! the same subject in depth; `.ci/run` runs those.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "a test fails by panicking; helpers outside of #[test] functions are part of the tests"
-)]
-
 #[expect(dead_code, reason = "the tour needs only some of the suite's helpers")]
 mod support;
 

@@ -36,9 +36,7 @@ pub(crate) fn render(output: Output, response: &KvResponse<'_>) -> Vec<u8> {
 }
 
 fn pair(out: &mut Vec<u8>, output: Output, kv: &KeyValue) {
-    for part in
-        [Some(&kv.key).filter(|_| !output.value_only), Some(&kv.value)].into_iter().flatten()
-    {
+    for part in [(!output.value_only).then_some(&kv.key), Some(&kv.value)].into_iter().flatten() {
         if output.hex {
             let text: String = part.iter().map(|byte| format!("\\x{byte:02x}")).collect();
             line(out, text.as_bytes());

@@ -281,7 +281,7 @@ impl World {
             store.knows_of_data = false;
             let identity = store.record.identity;
             let file = MemberFile { identity, history: store.record.lineage.history.id(), members };
-            self.machines[index].file = Some(file).filter(|_| self.setup == Setup::Packages);
+            self.machines[index].file = (self.setup == Setup::Packages).then_some(file);
             self.machines[index].runs = log.seat(identity.member).is_some();
             self.machines[index].has_gone_back &= !has_all;
         }

@@ -142,8 +142,7 @@ impl World {
 
     fn list(&self, machine: usize) -> ListedCluster {
         let Stored { record, log, .. } = self.store(machine);
-        let witness =
-            Some(record.witness()).filter(|_| !self.has_bug(machine, Bug::StoresHaveNoOrigin));
+        let witness = (!self.has_bug(machine, Bug::StoresHaveNoOrigin)).then(|| record.witness());
         ListedCluster { id: record.identity.cluster, members: listed(log), witness }
     }
 

@@ -164,10 +164,8 @@ async fn discovered(values: &Values, domain: &str) -> Result<Vec<Remote>, String
 
 /// Checks that a member presents a trusted certificate for `domain`.
 async fn is_trusted(address: &str, domain: &str, ca_file: &str) -> Result<(), String> {
-    let files = Tls {
-        trusted_ca_file: Some(ca_file.into()).filter(|_| !ca_file.is_empty()),
-        ..Tls::default()
-    };
+    let files =
+        Tls { trusted_ca_file: (!ca_file.is_empty()).then(|| ca_file.into()), ..Tls::default() };
     let material =
         Material::load(&files, &TlsLimits::default()).map_err(|error| error.to_string())?;
     let config = material.client_config(false).map_err(|error| error.to_string())?;

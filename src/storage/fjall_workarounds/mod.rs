@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | `journal` | refuses a torn batch, and takes damage for the end | journal encoding, `N.jnl`, `version`, rotation at 64 MB |
 //! | `journal_repair` | trusts a journal after a failed fsync | foreign files in its directory are ignored |
-//! | `table_archive` | allocates before it verifies a section list | the `sfa` trailer, the manifest's `tables` section, a table's `meta` section |
+//! | `table_archive` | names no file whose section list is damaged | the `sfa` trailer, the manifest's `tables` section, a table's `meta` section |
 //! | `verify` | does not verify manifests, names no damaged file | `keyspaces/N/{current,vN,tables}`, error variants |
 //! | `foreign` | fails on unexpected names, or deletes the files | the names of its files, and which others it ignores |
 //! | `stored_options` | ignores new options for an existing keyspace | the keys and values of options in `keyspaces/0` |
@@ -25,7 +25,7 @@
 //!    the sequence numbers that `engine/checksums/mod.rs` compares, that a database without threads
 //!    flushes nothing (`engine/obsolete_journals.rs`),
 //!    and the names of tables and journals that `etcdctl/v2/live_copy.rs` and `engine/database.rs` use.
-//! 3. Check the log messages that `telemetry/engine_errors.rs` matches.
+//! 3. Check the log messages that `telemetry/engine_errors.rs` and `telemetry/logging/bridge.rs` match.
 //! 4. Run `cargo test -p etcd-storage`, `cargo test --test it durability::` (which opens the stores
 //!    of released versions), `.ci/run faults`, and the long crash and decay runs of
 //!    `docs/internals/testing.md`.

@@ -1,9 +1,7 @@
 //! Validates the archive structure of fjall's tables and manifests before fjall reads them.
 //!
-//! fjall allocates memory for a table's section count before it verifies the checksum of the
-//! section list. One flipped bit can make it request 100 GB and abort without naming the file. This
-//! module verifies the list of every live table, about 200 bytes each; fjall verifies the blocks on
-//! read.
+//! fjall refuses a table with a damaged section list without naming the file. This module verifies
+//! the list of every live table, about 200 bytes each; fjall verifies the blocks on read.
 //!
 //! ```text
 //! file       sections, list, trailer

@@ -92,14 +92,23 @@ async fn settings_compactions_and_shutdown_are_logged() {
     }
 }
 
+#[test]
+fn a_restart_logs_no_advice_about_a_cache_that_no_setting_sizes() {
+    let mut server = Server::start(&Kind::Ours);
+    server.restart();
+    let output = server.process.output();
+    assert!(!logged(&output, "starting an etcd server").is_empty(), "{output:?}");
+    assert!(!output.iter().any(|line| line.contains("cache size")), "{output:?}");
+}
+
 /// Each member has a client with an open watch when it stops.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_that_stop_in_order_log_no_error() {
     let mut cluster = Cluster::start(Plan::of(3)).await;
     cluster.leader().await;
     let mut sessions = Vec::new();
-    for member in 0..3 {
-        let mut session = Session::connect(&cluster.members[member].client_url()).await;
+    for member in &cluster.members {
+        let mut session = Session::connect(&member.client_url()).await;
         let mut watch = session.watch();
         let create = WatchCreateRequest { key: "k".into(), ..WatchCreateRequest::default() };
         let create = watch_request::RequestUnion::CreateRequest(create);
@@ -107,16 +116,16 @@ async fn members_that_stop_in_order_log_no_error() {
         assert!(watch.next().await.created);
         sessions.push((session, watch));
     }
-    for member in 0..3 {
-        cluster.members[member].signal("TERM");
-        cluster.members[member].wait_end();
-        let output = cluster.members[member].output();
+    for (index, member) in cluster.members.iter_mut().enumerate() {
+        member.signal("TERM");
+        member.wait_end();
+        let output = member.output();
         let errors = output.iter().filter(|line| {
             ["error", "fatal", "panic"]
                 .iter()
                 .any(|level| line.starts_with(&format!("{{\"level\":\"{level}\"")))
         });
-        assert_eq!(errors.collect::<Vec<_>>(), Vec::<&String>::new(), "member {member}");
+        assert_eq!(errors.collect::<Vec<_>>(), Vec::<&String>::new(), "member {index}");
     }
 }
 

@@ -30,7 +30,7 @@ struct Seen {
 }
 
 async fn writer(mut client: RetryingClient, seen: watch::Sender<Seen>) {
-    for number in 0.. {
+    for number in 0..usize::MAX {
         write(&mut client, &format!("w/{number}")).await;
         seen.send_modify(|seen| seen.written = number + 1);
         sleep(Duration::from_millis(10)).await;

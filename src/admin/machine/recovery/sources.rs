@@ -148,7 +148,10 @@ impl SourceReader<'_> {
                     opened => opened?,
                 };
                 contents.check_is_etcds(path)?;
-                Data::of(contents, date_in_name(path).or_else(|| last_write(&[path.to_owned()])))?
+                Data::of(
+                    contents,
+                    date_in_name(path).or_else(|| last_write(std::slice::from_ref(path))),
+                )?
             }
         }))
     }

@@ -29,6 +29,12 @@ pub(super) fn set_level(level: Severity) {
     });
 }
 
+/// Whether `record` advises a larger block cache. The storage engine keeps that cache small on purpose.
+fn is_cache_advice(record: &Record<'_>) -> bool {
+    let text = record.args().as_str().unwrap_or_default();
+    record.target().starts_with("lsm_tree") && text.starts_with("Cache shard capacity")
+}
+
 fn severity(metadata: &Metadata<'_>) -> Severity {
     match metadata.level() {
         // rustls warns about client mistakes on every connection; the listener already logs failed
@@ -48,7 +54,7 @@ impl Log for Bridge {
 
     fn log(&self, record: &Record<'_>) {
         engine_errors::count(record);
-        if self.enabled(record.metadata()) {
+        if self.enabled(record.metadata()) && !is_cache_advice(record) {
             let content = Content { message: record.args().to_string(), ..Content::default() };
             self.emitter.emit(severity(record.metadata()), record.file(), record.line(), &content);
         }

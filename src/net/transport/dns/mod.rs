@@ -143,6 +143,10 @@ impl Resolver {
 
     /// Like [`Self::of_domain`], with errors that tell whether to try again.
     #[doc(hidden)]
+    #[expect(
+        clippy::result_large_err,
+        reason = "a lookup takes far longer than a copy of its errors"
+    )]
     pub async fn look_up_domain(
         &self,
         service: &str,

@@ -44,7 +44,7 @@ fn choose(proxy: &str, exceptions: &str, host: &str, port: u16) -> Option<Interc
     let exceptions =
         exceptions.map(|it| it.strip_suffix(&suffix).unwrap_or(it).trim_matches(['[', ']']));
     let exceptions: Vec<_> = exceptions.map(|it| it.strip_prefix("*.").unwrap_or(it)).collect();
-    let matcher = Matcher::builder().https(proxy).no(exceptions.join(",")).build();
+    let matcher = Matcher::builder().https(proxy).no(exceptions.join(",")).build_lossy();
     let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
     matcher
         .intercept(&format!("https://{host}").parse().ok()?)

@@ -58,7 +58,7 @@ impl ByteBudget {
 
     /// Charges `bytes` to the read's memory budget, or fails with [`ReadError::TooLarge`].
     pub(crate) fn take(&self, bytes: usize) -> Result<(), ReadError> {
-        let taken = self.left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(bytes));
+        let taken = self.left.try_update(Relaxed, Relaxed, |left| left.checked_sub(bytes));
         taken.map(drop).map_err(|_| ReadError::TooLarge(self.limit))
     }
 

@@ -50,7 +50,7 @@ impl Plan {
             0 => Some(u64::MAX),
             _ => Some(left - 1),
         };
-        let left = self.countdown.fetch_update(Ordering::SeqCst, Ordering::SeqCst, next).unwrap();
+        let left = self.countdown.try_update(Ordering::SeqCst, Ordering::SeqCst, next).unwrap();
         if left == 0 { Err(io::Error::from_raw_os_error(self.errno)) } else { Ok(()) }
     }
 }

@@ -30,9 +30,9 @@ async fn a_member_of_another_cluster_is_refused_and_causes_no_election() {
             cluster.members[node].output().iter().any(matches_line).then_some(())
         });
     }
-    for node in 0..3 {
+    for member in &cluster.members[..3] {
         for round in 0..20 {
-            put(&cluster.members[node].client, "ours", &round.to_string()).await;
+            put(&member.client, "ours", &round.to_string()).await;
         }
     }
     cluster.kill(stranger);

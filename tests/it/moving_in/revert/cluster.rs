@@ -29,7 +29,7 @@ use crate::support::{reference, session};
 type Acknowledged = Arc<Mutex<BTreeMap<Bytes, i64>>>;
 
 async fn write(mut client: RetryingClient, writer: usize, acknowledged: Acknowledged) {
-    for number in 0.. {
+    for number in 0..u64::MAX {
         let request = session::put_request(&format!("k/{writer}/{number}"), "v");
         let key = request.key.clone();
         match client.attempt(async |client| client.kv().put(request).await).await {

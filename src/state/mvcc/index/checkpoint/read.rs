@@ -239,9 +239,7 @@ impl Source {
             let path = self.path.clone();
             return Err(CheckpointError::Format { path, found, supported });
         }
-        let mut words = words
-            .chunks_exact(8)
-            .map(|word| word.iter().rev().fold(0_u64, |word, byte| (word << 8) | u64::from(*byte)));
+        let mut words = words.as_chunks().0.iter().copied().map(u64::from_le_bytes);
         let mut word = || words.next().unwrap_or_default();
         let revision = word().cast_signed();
         let floor = word().cast_signed();
