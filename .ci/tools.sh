@@ -213,12 +213,6 @@ get_strace() { apt_install strace:strace; }
 
 get_fips_tools() { apt_install cmake:cmake perl:perl && go version; }
 
-# Without its dependencies, so that it uses this machine's C compiler and libraries.
-oldest_rust=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
-get_oldest_rust() {
-  cached "$tools/rust" from_conda --no-deps "rust=$oldest_rust" "rust-std-$(uname -m)-unknown-linux-gnu=$oldest_rust"
-}
-
 get_arm64() {
   local libc=()
   [[ -e /usr/aarch64-linux-gnu/lib/libc.so.6 ]] || libc=(libc6-arm64-cross:libc6-arm64-cross)
@@ -239,7 +233,7 @@ get_node() {
 get_helm() { cached "$tools/helm" from_conda kubernetes-helm=4.2.0; }
 
 get_patroni() {
-  [[ -n ${PATRONI_DIR:-} ]] || cached "$tools/patroni" from_pypi 'patroni[etcd3,psycopg2-binary]==4.1.5'
+  [[ -n ${PATRONI_DIR:-} ]] || cached "$tools/patroni" from_pypi 'patroni[etcd3,psycopg2-binary]==4.1.6'
 }
 
 # Only its libraries are installed: the server's package would make a cluster and start it.
