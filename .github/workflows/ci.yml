@@ -30,19 +30,24 @@ jobs:
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           apt-get update
-          apt-get install --yes --no-install-recommends default-jdk-headless maven python3-venv zstd
+          apt-get install --yes --no-install-recommends zstd
           # Ubuntu's kernel otherwise restricts the user namespaces in which many tests run.
           echo 0 >/proc/sys/kernel/apparmor_restrict_unprivileged_userns
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache: false
       - uses: actions/setup-node@v5
         with:
-          node-version: "20"
+          node-version: "26"
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      - name: Install Python, Java and Maven
+        run: |
+          micromamba create --yes --prefix /opt/languages --override-channels --channel conda-forge \
+            "python=$(cat .python-version)" openjdk=25 maven=3.10
+          echo /opt/languages/bin >>"$GITHUB_PATH"
       - uses: actions/cache@v4
         with:
           path: |

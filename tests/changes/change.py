@@ -39,7 +39,7 @@ class Change:
     denied: Denial | None = None
     precedes_package: bool = False
 
-    def goes_with(self, other: "Change") -> bool:
+    def goes_with(self, other: Change) -> bool:
         return self is not other and not self.touches & other.touches and "all" not in self.touches | other.touches
 
 

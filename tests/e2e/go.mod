@@ -2,6 +2,6 @@
 // everywhere, also where the checksum database cannot be asked.
 module e2e
 
-go 1.25.0
+go 1.27.0
 
 require go.etcd.io/etcd/tests/v3 v3.5.33

@@ -11,7 +11,7 @@ import time
 import uuid
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 SOURCE = Path(__file__).resolve().parents[2]
 WORK = Path(os.environ.get("HOSTS_WORK", ""))
@@ -19,7 +19,6 @@ LAYERS = Path(os.environ.get("HOSTS_LAYERS", ""))
 TIMEOUT = int(os.environ.get("HOSTS_TIMEOUT", "90"))
 # The address of this process.
 WIRE = "10.0.0.254"
-Value = TypeVar("Value")
 
 
 class Failure(Exception):
@@ -31,7 +30,7 @@ def require(condition: object, otherwise: str) -> None:
         raise Failure(otherwise)
 
 
-def eventually(attempt: Callable[..., Value], *arguments: Any) -> Value:
+def eventually[Value](attempt: Callable[..., Value], *arguments: Any) -> Value:
     deadline = time.monotonic() + TIMEOUT
     pause = 0.1
     while True:

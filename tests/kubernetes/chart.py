@@ -29,7 +29,7 @@ def check_exec(cluster):
 def is_refused(action):
     try:
         action()
-    except (Refused, ssl.SSLError, ConnectionError):
+    except Refused, ssl.SSLError, ConnectionError:
         return True
     return False
 

@@ -5,7 +5,6 @@ import re
 import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import TypeVar
 
 from client import Json
 from cluster import Cluster, Member, as_flags
@@ -15,10 +14,9 @@ from processes import Failure, demand, execute
 # With these errors etcd tells a script to try again.
 TEMPORARY = re.compile("unhealthy cluster|not enough started members|in sync with leader")
 RETRY_PAUSE = 1.5
-T = TypeVar("T")
 
 
-async def eventually(cluster: Cluster, what: str, attempt: Callable[[], Awaitable[T]], pause: float = 0.3) -> T:
+async def eventually[T](cluster: Cluster, what: str, attempt: Callable[[], Awaitable[T]], pause: float = 0.3) -> T:
     deadline = time.monotonic() + cluster.deadline
     while True:
         try:

@@ -51,7 +51,7 @@ def last_complaints(log: str) -> list[str]:
     for line in log.splitlines():
         try:
             record = dict(json.loads(line))
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             if line.startswith(("panic", "thread ", "Error", "etcd")):
                 complaints[line] = line
             continue

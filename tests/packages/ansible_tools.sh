@@ -9,19 +9,20 @@ unpack_debs() { # FOLDER PACKAGE...
   for package in "$1"/*.deb; do dpkg-deb --extract "$package" "$1/root" && rm "$package" || return; done
 }
 
-# ansible-core 2.16 is the last that manages Python 2.7. The packages after ansible-lint are for cloud-init.
-need_ansible() {
-  cached "$tools/ansible" from_pypi --no-compile ansible-core==2.16.20 ansible-lint==26.11.0 \
-    jsonschema==4.26.0 configobj jsonpatch requests || fail "pip cannot install Ansible from PyPI"
+from_pypi_with_python() { # FOLDER VERSION PACKAGE...
+  twice micromamba create --quiet --yes --root-prefix "$(mktemp -d -p "$work")" --prefix "$1" --override-channels \
+    --channel conda-forge "python=$2" pip && twice "$1/bin/pip" install --quiet --no-compile "${@:3}"
 }
 
-# It needs a newer Python than Debian 12 has.
-install_newest_ansible() { # FOLDER
-  twice micromamba create --quiet --yes --root-prefix "$(mktemp -d -p "$work")" --prefix "$1" --override-channels \
-    --channel conda-forge python=3.13 pip && twice "$1/bin/pip" install --quiet --no-compile ansible-core==2.22.1
+# ansible-core 2.16 is the last that manages Python 2.7, and itself runs on no Python after 3.12. The packages after
+# ansible-lint are for cloud-init.
+need_ansible() {
+  cached "$tools/ansible" from_pypi_with_python 3.12 ansible-core==2.16.20 ansible-lint==26.11.0 \
+    jsonschema==4.26.0 configobj jsonpatch requests || fail "Ansible cannot be installed; it needs micromamba and PyPI"
 }
+
 need_newest_ansible() {
-  cached "$tools/ansible-newest" install_newest_ansible || fail "the newest Ansible cannot be installed; it needs micromamba"
+  cached "$tools/ansible-newest" from_pypi --no-compile ansible-core==2.22.1 || fail "pip cannot install Ansible from PyPI"
 }
 
 # Without the caller's settings of Ansible, and without any network.

@@ -1,7 +1,7 @@
 // The traffic, model and validation of etcd's robustness suite, on our members and under our faults.
 module robustness
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/anishathalye/porcupine v1.1.0

@@ -1,11 +1,11 @@
 module etcd/tests/clients
 
-go 1.26.0
+go 1.27.0
 
 require (
-	go.etcd.io/etcd/api/v3 v3.5.35
-	go.etcd.io/etcd/client/pkg/v3 v3.5.35
-	go.etcd.io/etcd/client/v3 v3.5.35
+	go.etcd.io/etcd/api/v3 v3.5.37
+	go.etcd.io/etcd/client/pkg/v3 v3.5.37
+	go.etcd.io/etcd/client/v3 v3.5.37
 	go.uber.org/zap v1.17.0
 	google.golang.org/grpc v1.83.2
 	k8s.io/kms v0.31.4
@@ -18,9 +18,9 @@ require (
 	github.com/golang/protobuf v1.5.4 // indirect
 	go.uber.org/atomic v1.7.0 // indirect
 	go.uber.org/multierr v1.6.0 // indirect
-	golang.org/x/net v0.61.0 // indirect
-	golang.org/x/sys v0.49.0 // indirect
-	golang.org/x/text v0.43.0 // indirect
+	golang.org/x/net v0.64.0 // indirect
+	golang.org/x/sys v0.50.0 // indirect
+	golang.org/x/text v0.44.0 // indirect
 	google.golang.org/genproto/googleapis/api v0.0.0-20260803160001-6ac0973c030d // indirect
 	google.golang.org/genproto/googleapis/rpc v0.0.0-20260803160001-6ac0973c030d // indirect
 	google.golang.org/protobuf v1.36.12 // indirect

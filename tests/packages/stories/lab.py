@@ -69,7 +69,7 @@ OUTSIDE = Workstation()
 
 
 class Machine(Host):
-    def __init__(self, lab: "Lab", number: int, layers: list[Path]) -> None:
+    def __init__(self, lab: Lab, number: int, layers: list[Path]) -> None:
         super().__init__(layers, 0, number)
         self.lab = lab
 

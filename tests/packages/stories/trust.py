@@ -373,7 +373,7 @@ def play_stories(lab: Lab, stories: Iterable[Callable[[Lab], None]]) -> list[str
             power_on(*[lab.new_host(number, *layers[number]) for number in (1, 2, 3)])
             lab.is_whole_again()
             story(lab)
-        except (Failure, OSError, LookupError, subprocess.CalledProcessError):
+        except Failure, OSError, LookupError, subprocess.CalledProcessError:
             lab.tell()
             traceback.print_exc()
             failed.append(story.__name__)
