@@ -41,7 +41,7 @@ make_image() { # OWNER SUFFIX
 
 make_images() {
   [[ $images == yes ]] || return 0
-  cp -rl "$work/bin" "$work/context"
+  cp -Rl "$work/bin" "$work/context"
   mkdir "$work/context/data"
   make_image_files "$work/context/image"
   make_base_image

@@ -40,7 +40,7 @@ lint_role_and_user_data() {
   local example=$source/packaging/cloud-init/user-data.yaml said
   need_ansible
   # The linter writes beside what it reads.
-  cp -r "$source/packaging/ansible" "$work/linted"
+  cp -R "$source/packaging/ansible" "$work/linted"
   check "the role passes ansible-lint" isolated env --chdir="$work/linted" ansible-lint --offline --strict --profile production
   cached "$tools/cloud-init" unpack_debs cloud-init || fail "apt-get cannot download cloud-init"
   check "the user data passes cloud-init schema" validate_user_data "$example"

@@ -18,7 +18,7 @@ previous_sources() { # FOLDER
     git -C "$source" archive "$commit" | tar -C "$1" -x
   else
     say "without Git's history, the previous version is this checkout with the changelog's second number"
-    cp -r "$source"/{Cargo.toml,LICENSE,*.md,docs,packaging,src,systemd} "$1"
+    cp -R "$source"/{Cargo.toml,LICENSE,*.md,docs,packaging,src,systemd} "$1"
     sed -i "s/^version = .*/version = \"$(changelog_versions | sed -n 2p)\"/" "$1/Cargo.toml"
   fi
 }
