@@ -13,6 +13,7 @@ use crate::ServiceUser;
 use crate::directories::is_packages;
 use crate::route::Route;
 use etcd_base::files::parent;
+use etcd_base::types::go_formats::escape;
 
 /// The first systemd with `BindPaths=`.
 const BIND_PATHS: u32 = 233;
@@ -104,7 +105,7 @@ impl Examiner<'_> {
             ));
         }
         // Another user may have chosen these names.
-        let escaped = |reason: &String| reason.escape_debug().to_string().replace('`', "'");
+        let escaped = |reason: &String| escape(reason.as_bytes()).replace('`', "'");
         reasons.iter().map(escaped).collect()
     }
 

@@ -9,6 +9,7 @@ use crate::cert::context::{self, Context, timestamp};
 use crate::error::CommandError;
 use crate::handler::{command, perform};
 use crate::report::Report;
+use etcd_base::types::go_formats::escape;
 use etcd_base::types::hex::hex;
 use etcd_command::Command;
 use etcd_pki::certs::{CertError, CertificateInfo, Pki, Purpose, issuer_mark, member_mark};
@@ -62,7 +63,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
             state,
             &sans.join(","),
         ];
-        lines.push(cells.map(|cell| cell.escape_debug().to_string()));
+        lines.push(cells.map(|cell| escape(cell.as_bytes())));
         entries.push(json!({
             "serial": serial,
             "holder": holder(info),

@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use serde::{Deserialize, Deserializer};
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory as _};
 
 use syntax::NumberError;
 
@@ -131,11 +132,9 @@ pub fn hex_id(id: i64) -> String {
 
 /// Go's `unicode.IsPrint`: letters, marks, numbers, punctuation, symbols and the ASCII space.
 fn is_printable(character: char) -> bool {
-    // Rust exposes the Unicode categories only through `escape_debug`. That also escapes a leading
-    // combining mark, hence the base letter, and the three characters below, which are printable.
-    let mut with_base = String::from("x");
-    with_base.push(character);
-    matches!(character, '\'' | '"' | '\\') || with_base.escape_debug().eq(with_base.chars())
+    let group = character.general_category_group();
+    character == ' '
+        || !matches!(group, GeneralCategoryGroup::Separator | GeneralCategoryGroup::Other)
 }
 
 /// A duration as Go prints it: `3.348641ms`, `1m0.5s`, `0s`.
