@@ -45,7 +45,7 @@ empty_if_over() { # GIGABYTES FOLDER
   [[ -d $2 && $(du --summarize --one-file-system --block-size=1G "$2" | cut -f 1) -gt $1 ]] || return 0
   say "$2 has grown beyond $1 GB and is emptied"
   # The marks go first, so that an interruption leaves nothing that counts as complete.
-  rm -rf "$2"/*/complete "$2"/*/.fingerprint
+  rm -rf "$2"/*/complete "$2"/*/build/*/*/fingerprint
   rm -rf --one-file-system "$2"
 }
 
