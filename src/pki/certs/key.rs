@@ -115,7 +115,7 @@ impl Key {
     /// An RSA key can take seconds.
     pub fn generate_as(key_type: KeyType) -> Result<Self, CertError> {
         let pair = match key_type {
-            KeyType::Ecdsa => KeyPair::generate(),
+            KeyType::Ecdsa => KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256),
             KeyType::Rsa(size) => KeyPair::generate_rsa_for(&PKCS_RSA_SHA256, size),
         };
         let to_error = |source| CertError::Generate { subject: "a key".to_owned(), source };

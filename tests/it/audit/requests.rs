@@ -176,7 +176,7 @@ fn a_certificate_without_a_common_name_is_named_by_its_uri() {
     const URI: &str = "spiffe://example.test/app";
     let pki = Pki::new();
     let ca = pki.add_ca();
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let mut params = CertificateParams::default();
     params.distinguished_name.remove(DnType::CommonName);
     params.subject_alt_names.push(SanType::URI(URI.try_into().unwrap()));

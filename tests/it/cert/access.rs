@@ -92,7 +92,7 @@ fn administrative_calls_are_logged_with_the_uri_san() {
     let mut server = certs.server();
     let key = rcgen::KeyPair::from_pem(&certs.read("ca/client-ca.key")).unwrap();
     let issuer = rcgen::Issuer::from_ca_cert_pem(&certs.read("client-ca.crt"), key).unwrap();
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let uri = "spiffe://example.org/backup";
     let mut params = rcgen::CertificateParams::default();
     params.subject_alt_names.push(rcgen::SanType::URI(uri.try_into().unwrap()));

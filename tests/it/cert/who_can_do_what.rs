@@ -207,7 +207,7 @@ fn a_client_without_authentication() {
         let chain = certs.read(&format!("{chain}.crt"));
         let signer = rcgen::KeyPair::from_pem(&certs.read(&format!("{signer}.key"))).unwrap();
         let signer = rcgen::Issuer::from_ca_cert_pem(&chain, signer).unwrap();
-        let key = rcgen::KeyPair::generate().unwrap();
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let made = rcgen::CertificateParams::default().signed_by(&key, &signer).unwrap();
         fs::write(certs.path("made.crt"), made.pem() + &chain).unwrap();
         fs::write(certs.path("made.key"), key.serialize_pem()).unwrap();

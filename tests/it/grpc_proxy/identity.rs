@@ -23,7 +23,7 @@ fn pki() -> Pki {
     let pki = Pki::new();
     let ca = pki.add_ca();
     for (name, uri) in [("uri", Some(URI)), ("nameless", None)] {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let mut params = CertificateParams::default();
         params.distinguished_name.remove(DnType::CommonName);
         params.distinguished_name.push(DnType::OrganizationalUnitName, name);

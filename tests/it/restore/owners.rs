@@ -105,7 +105,10 @@ fn a_dry_run_of_a_recovery_changes_no_file_and_no_owner() {
 fn only_the_files_of_the_store_go_to_its_owner() {
     let Some(host) = Host::new() else { return };
     let defrag = "etcdutl defrag --data-dir lib/data";
-    let key = format!("echo '{}' >7", rcgen::KeyPair::generate().unwrap().serialize_pem());
+    let key = format!(
+        "echo '{}' >7",
+        rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_pem()
+    );
     for plant in [
         key.as_str(),
         "etcdutl encryption keygen 7",

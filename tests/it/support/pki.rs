@@ -71,7 +71,11 @@ impl Pki {
     pub(crate) fn add_ca(&self) -> CertifiedIssuer<'static, KeyPair> {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let ca = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
+        let ca = CertifiedIssuer::self_signed(
+            params,
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        )
+        .unwrap();
         let trusted = std::fs::read_to_string(self.file("ca.crt")).unwrap() + &ca.pem();
         std::fs::write(self.file("ca.crt"), trusted).unwrap();
         ca

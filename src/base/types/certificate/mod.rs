@@ -209,7 +209,9 @@ mod tests {
         params.distinguished_name.push(DnType::CommonName, "app");
         let uri = "spiffe://example.org/app";
         params.subject_alt_names.push(SanType::URI(uri.try_into().unwrap()));
-        let made = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+        let made = params
+            .self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
+            .unwrap();
         let read = CertificateInfo::parse(made.der()).unwrap();
         assert_eq!((&*read.common_name, &*read.uris), ("app", &[uri.to_owned()][..]));
         assert_eq!((&*read.dns_names, read.user()), (&["app.example.org".to_owned()][..], "app"));
@@ -229,7 +231,9 @@ mod tests {
             params.distinguished_name.push(DnType::CommonName, "alice");
             // Add the second common name by its OID, or rcgen would replace the first one.
             params.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 3]), last);
-            let made = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+            let made = params
+                .self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
+                .unwrap();
             assert_eq!(CertificateInfo::parse(made.der()).unwrap().user(), "bob");
         }
     }

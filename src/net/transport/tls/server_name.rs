@@ -318,7 +318,7 @@ mod tests {
         let named = |name: &str| {
             let mut params = rcgen::CertificateParams::default();
             params.subject_alt_names.push(rcgen::SanType::DnsName(name.try_into().unwrap()));
-            let key = rcgen::KeyPair::generate().unwrap();
+            let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
             params.self_signed(&key).unwrap().der().clone()
         };
         for (name, host, expected) in [

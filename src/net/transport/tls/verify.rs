@@ -299,7 +299,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_refusal_names_the_presented_and_the_allowed_names() {
-        let key = rcgen::KeyPair::generate().unwrap();
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let names = vec!["app.example.org".to_owned(), "10.0.0.7".to_owned()];
         let mut params = rcgen::CertificateParams::new(names).unwrap();
         params.distinguished_name.push(rcgen::DnType::CommonName, "app");

@@ -55,13 +55,20 @@ impl Signer {
         let mut params = params(name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         change(&mut params);
-        (params, KeyPair::generate().unwrap())
+        (params, KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
     }
 
     fn leaf(&self, change: impl FnOnce(&mut CertificateParams)) -> CertificateDer<'static> {
         let mut params = params("leaf");
         change(&mut params);
-        params.signed_by(&KeyPair::generate().unwrap(), &self.issuer).unwrap().der().clone()
+        params
+            .signed_by(
+                &KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+                &self.issuer,
+            )
+            .unwrap()
+            .der()
+            .clone()
     }
 
     /// An X.509 v1 certificate, as `openssl x509 -req -CA` makes without extensions. rcgen cannot
