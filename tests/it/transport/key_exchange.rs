@@ -5,6 +5,7 @@ use std::path::Path;
 use etcd::certs::CertificateInfo;
 use etcd::transport::{Pin, pinned};
 use etcd::types::hash::sha256;
+use rustls::client::{KeyShareSelection, KeyShareSelector};
 use rustls::crypto::aws_lc_rs::{default_provider, kx_group};
 use rustls::crypto::{CryptoProvider, SupportedKxGroup};
 use rustls::pki_types::pem::PemObject;
@@ -28,7 +29,21 @@ const HYBRID: NamedGroup = NamedGroup::X25519MLKEM768;
 /// The name in the issuer's own certificate.
 const ISSUER_NAME: &str = "issuer.etcd.invalid";
 
-/// A plain rustls client that offers `groups` in this order and presents the certificate of `tls`.
+#[derive(Debug)]
+struct FirstGroup;
+
+impl KeyShareSelector for FirstGroup {
+    fn select_key_shares(
+        &self,
+        _: Option<usize>,
+        _: &[&'static dyn SupportedKxGroup],
+    ) -> KeyShareSelection {
+        KeyShareSelection::new().with(0)
+    }
+}
+
+/// A plain rustls client that offers `groups` in this order, with a key share for the first, and
+/// presents the certificate of `tls`.
 fn client(
     tls: &Tls,
     version: &'static SupportedProtocolVersion,
@@ -42,11 +57,15 @@ fn client(
     let provider = CryptoProvider { kx_groups: groups.to_vec(), ..default_provider() };
     let builder = ClientConfig::builder_with_provider(Arc::new(provider));
     let builder = builder.with_protocol_versions(&[version]).unwrap().with_root_certificates(roots);
-    let Some((certificate, key)) = tls.cert_file.as_ref().zip(tls.key_file.as_ref()) else {
-        return builder.with_no_client_auth();
+    let mut config = match tls.cert_file.as_ref().zip(tls.key_file.as_ref()) {
+        Some((certificate, key)) => {
+            let key = PrivateKeyDer::from_pem_file(key).unwrap();
+            builder.with_client_auth_cert(certificates(certificate), key).unwrap()
+        }
+        None => builder.with_no_client_auth(),
     };
-    let key = PrivateKeyDer::from_pem_file(key).unwrap();
-    builder.with_client_auth_cert(certificates(certificate), key).unwrap()
+    config.kx_selector = &FirstGroup;
+    config
 }
 
 async fn connect(url: &str, name: &str, config: ClientConfig) -> TlsStream<TcpStream> {
@@ -80,6 +99,9 @@ async fn the_hybrid_group_wins_wherever_it_is_offered_and_older_clients_still_co
         (&TLS13, &[X25519, X25519MLKEM768], HYBRID, Retried),
         (&TLS13, &[X25519], NamedGroup::X25519, Full),
         (&TLS13, &[SECP384R1], NamedGroup::secp384r1, Full),
+        (&TLS13, &[X25519, SECP256R1, SECP384R1], NamedGroup::X25519, Full),
+        (&TLS13, &[SECP256R1, SECP384R1], NamedGroup::secp256r1, Full),
+        (&TLS13, &[SECP384R1, X25519], NamedGroup::secp384r1, Full),
         (&TLS12, &[X25519MLKEM768, SECP256R1], NamedGroup::secp256r1, Full),
     ] {
         // The small size spreads the ClientHello over many TLS records.
@@ -96,7 +118,7 @@ async fn the_hybrid_group_wins_wherever_it_is_offered_and_older_clients_still_co
     let counters = server.registry.counter_vec(name, "", &["listener", "group"]);
     let counts = ["X25519MLKEM768", "X25519", "secp384r1", "secp256r1"]
         .map(|group| counters.with_label_values(&["client", group]).get());
-    assert_eq!(counts, [6, 2, 2, 2]);
+    assert_eq!(counts, [6, 4, 4, 4]);
 }
 
 #[tokio::test]
@@ -127,7 +149,11 @@ async fn an_sni_that_rustls_rejects_gets_the_group_of_its_key_share() {
     let server = Server::start(pki.server()).await;
     let hybrid = kx_group::X25519MLKEM768;
     let classical = kx_group::X25519;
-    for (groups, share_length) in [([hybrid, classical], 1120_u16), ([classical, hybrid], 32)] {
+    for (groups, share_length) in [
+        ([hybrid, classical], 1120_u16),
+        ([classical, hybrid], 32),
+        ([classical, kx_group::SECP384R1], 32),
+    ] {
         let config = Arc::new(client(&pki.anonymous(), &TLS13, &groups));
         let mut connection = ClientConnection::new(config, "etcd0.x".try_into().unwrap()).unwrap();
         let mut hello = Vec::new();

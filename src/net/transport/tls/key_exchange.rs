@@ -1,11 +1,13 @@
-//! Makes listeners prefer the post-quantum key exchange `X25519MLKEM768`.
+//! Chooses the key exchange group of a listener's handshake.
 //!
-//! A rustls server takes the first group in the client's list that it supports. Go's server picks
-//! the hybrid group wherever it is listed, if need be with a HelloRetryRequest (RFC 8446, section
-//! 4.1.4). We get the same by choosing the rustls configuration after reading the ClientHello.
+//! Go's server picks the post-quantum `X25519MLKEM768` wherever the client lists it, if need be with
+//! a HelloRetryRequest (RFC 8446, section 4.1.4), and otherwise a group for which the client has sent
+//! a key share. rustls ranks P-384 above X25519 and P-256, which would cost most older clients a second
+//! ClientHello. So the rustls configuration is chosen after reading the ClientHello.
 
 use std::sync::Arc;
 
+use rustls::NamedGroup::{X25519, secp256r1};
 use rustls::server::ClientHello;
 use rustls::{CipherSuite, ServerConfig};
 
@@ -16,10 +18,12 @@ use super::server_name::RewrittenHello;
 #[derive(Clone)]
 pub(crate) struct ServerConfigs {
     pub(crate) default: Arc<ServerConfig>,
-    /// The TLS configuration with only `X25519MLKEM768`; equal to `default` if TLS 1.3 is disabled.
-    pub(crate) hybrid: Arc<ServerConfig>,
+    /// Offers only `X25519MLKEM768`; `None` if TLS 1.3 is disabled.
+    pub(crate) hybrid: Option<Arc<ServerConfig>>,
     /// Offers every key exchange group but `X25519MLKEM768`.
     pub(crate) classical: Arc<ServerConfig>,
+    /// Offers X25519 and P-256, of which rustls takes the first in the client's list.
+    pub(crate) without_p384: Arc<ServerConfig>,
 }
 
 impl ServerConfigs {
@@ -28,13 +32,21 @@ impl ServerConfigs {
         hello: &ClientHello<'_>,
         rewritten: Option<&RewrittenHello>,
     ) -> Arc<ServerConfig> {
-        // Avoid a HelloRetryRequest: hiding an invalid SNI works only for the first ClientHello.
-        if rewritten.is_some_and(|hello| !hello.has_hybrid_key_share) {
-            return self.classical;
-        }
+        let groups = hello.named_groups().unwrap_or_default();
         let is_tls13 = |suite: &CipherSuite| u16::from(*suite) >> 8 == 0x13;
-        let offers_hybrid = hello.named_groups().is_some_and(|groups| groups.contains(&HYBRID))
-            && hello.cipher_suites().iter().any(is_tls13);
-        if offers_hybrid { self.hybrid } else { self.default }
+        // Avoid a HelloRetryRequest: hiding an invalid SNI works only for the first ClientHello.
+        if let Some(hybrid) = self.hybrid
+            && rewritten.is_none_or(|hello| hello.has_hybrid_key_share)
+            && groups.contains(&HYBRID)
+            && hello.cipher_suites().iter().any(is_tls13)
+        {
+            return hybrid;
+        }
+        // The FIPS build lacks X25519.
+        let offered = &self.classical.crypto_provider().kx_groups;
+        match groups.iter().find(|group| offered.iter().any(|it| it.name() == **group)) {
+            Some(X25519 | secp256r1) => self.without_p384,
+            _ => self.classical,
+        }
     }
 }

@@ -10,7 +10,7 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, ServerSessionMemoryCache};
 use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
-use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
+use rustls::{ClientConfig, NamedGroup, ServerConfig, SupportedProtocolVersion};
 use zeroize::Zeroize;
 
 use super::chain::{ChainVerifier, Normalized, Roots};
@@ -168,18 +168,24 @@ impl Material {
     /// The listener configuration together with its variants for particular key exchange groups.
     pub(crate) fn server_configs(&self) -> Result<ServerConfigs, TlsError> {
         let default = Arc::new(self.server_config()?);
-        let variant = |is_hybrid: bool, versions: &[&'static SupportedProtocolVersion]| {
+        let variant = |keep: fn(NamedGroup) -> bool,
+                       versions: &[&'static SupportedProtocolVersion]| {
             let mut provider = CryptoProvider::clone(&self.provider);
-            provider.kx_groups.retain(|group| (group.name() == provider::HYBRID) == is_hybrid);
+            provider.kx_groups.retain(|group| keep(group.name()));
             provider.cipher_suites.retain(|suite| versions.contains(&suite.version()));
             let mut config = self.server_config_with(Arc::new(provider), versions)?;
             config.session_storage = Arc::clone(&default.session_storage);
             Ok::<_, TlsError>(Arc::new(config))
         };
         let has_tls13 = self.versions.contains(&&TLS13);
-        let hybrid = if has_tls13 { variant(true, &[&TLS13])? } else { Arc::clone(&default) };
-        let classical = variant(false, &self.versions)?;
-        Ok(ServerConfigs { default, hybrid, classical })
+        let hybrid = has_tls13.then(|| variant(|group| group == provider::HYBRID, &[&TLS13]));
+        let is_small = |group| matches!(group, NamedGroup::X25519 | NamedGroup::secp256r1);
+        Ok(ServerConfigs {
+            hybrid: hybrid.transpose()?,
+            classical: variant(|group| group != provider::HYBRID, &self.versions)?,
+            without_p384: variant(is_small, &self.versions)?,
+            default,
+        })
     }
 
     fn server_config_with(

@@ -51,6 +51,8 @@ static SUITES: LazyLock<Vec<SupportedCipherSuite>> = LazyLock::new(|| {
 pub(crate) fn choose(limits: &TlsLimits) -> Arc<CryptoProvider> {
     let mut provider = aws_lc_rs::default_provider();
     provider.signature_verification_algorithms = *ALGORITHMS;
+    // A client sends a key share for its first classical group, and that of X25519 is part of the hybrid one.
+    provider.kx_groups.sort_by_key(|group| group.name() == NamedGroup::secp384r1);
     provider.cipher_suites.clone_from(&SUITES);
     if !limits.cipher_suites.is_empty() {
         provider.cipher_suites.retain(|suite| {
