@@ -241,7 +241,9 @@ async function main() {
     certChain: readFileSync(values.cert),
     privateKey: readFileSync(values.key),
   };
-  const client = new Etcd3({ hosts: values.endpoint, credentials });
+  // grpc-js sends the host as the SNI, where Node.js refuses an IP address.
+  const grpcOptions = { "grpc.ssl_target_name_override": "localhost" };
+  const client = new Etcd3({ hosts: values.endpoint, credentials, grpcOptions });
   for (const play of [playKeys, playTransactions, playCompaction, playLeases, playWatches, playMaintenance]) {
     console.log("---", play.name);
     await play(client);
