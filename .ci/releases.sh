@@ -25,6 +25,7 @@ declare -A commit_of=(
   [0.23.0]=877d6c0c21834a6219c46ccb61eb06baaac274f0
   [0.24.0]=cc2fda26820566a043b56b4bfd5f1484084609d3
   [0.25.0]=2da0f6237e5341798915ebee5232a4699f15024f
+  [1.0.0]=03ad0eaabb28ca9e5379d4fede446f49cc3ce6b9
 )
 # shellcheck disable=SC2034 # for the scripts that source this one
 oldest_commit=e857114f54211aee5601ad715657d53d7ab86663
