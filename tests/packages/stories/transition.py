@@ -284,7 +284,8 @@ def sees_a_sound_cluster(host: Machine) -> None:
     """Doctor reaches the members that have not been taken over, and expects their settings to differ."""
     found = findings(host)
     states = found["transition"]["evidence"]
-    require(len(states) == 3 and not {"member-down", "settings-differ"} & set(found), f"doctor finds {found}")
+    wrong = {"member-down", "settings-differ", "clients-refused"}
+    require(len(states) == 3 and not wrong & set(found), f"doctor finds {found}")
 
 
 def secure_plaintext(lab: Lab) -> None:
@@ -301,6 +302,7 @@ def secure_plaintext(lab: Lab) -> None:
     token = join(lab, db3)
     has_kept_writing(lab)
     require(identities(lab) == before, "an ID has changed")
+    eventually(sees_a_sound_cluster, db1)
     for host in lab.three():
         host.run(f"etcd config show | grep -E '^{OWN_SETTING} +200 '")
     keeps_old_clients_and_repairs_itself(lab)

@@ -9,6 +9,7 @@ use tokio::time::{Instant, timeout_at};
 use super::issuers::{create_token, with_token};
 use super::judgement::Facts;
 use super::report::Report;
+use super::security::HANDSHAKE_FAILURES;
 use super::service::LocalService;
 use super::survey::{Survey, name_of};
 use etcd_admin::checklist::{Finding, Severity};
@@ -47,8 +48,7 @@ pub(super) fn plan(service: Option<&LocalService>, survey: &Survey) -> Vec<Url> 
         probe.is_some_and(|probe| probe.has_leader && others.all(|it| probe.reaches(it.id)))
     };
     // A link counts as up also if only one side can open it.
-    let name = "etcd_rs_tls_handshake_failures_total";
-    let mut failures = survey.probes.iter().flat_map(|probe| probe.metrics.all(name));
+    let mut failures = survey.probes.iter().flat_map(|probe| probe.metrics.all(HANDSHAKE_FAILURES));
     let has_refused = failures.any(|it| it.label("listener") == "peer" && it.value > 0.0);
     let mut urls = Vec::new();
     if survey.members.is_empty() {

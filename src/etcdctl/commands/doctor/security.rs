@@ -174,6 +174,8 @@ fn client_certificates(survey: &Survey, seen: &[Seen<'_>], now: f64) -> Option<F
     })
 }
 
+pub(super) const HANDSHAKE_FAILURES: &str = "etcd_rs_tls_handshake_failures_total";
+
 /// What a counter counts, if that is refusals of clients.
 fn refusal(sample: &Sample) -> Option<String> {
     let reason = sample.label("reason");
@@ -181,9 +183,10 @@ fn refusal(sample: &Sample) -> Option<String> {
     match sample.name.as_str() {
         "etcd_rs_client_refusals_total" => Some(format!("requests (reason: {reason})")),
         // Load balancers test a port by connecting and closing.
-        "etcd_rs_tls_handshake_failures_total" if !["closed", "io"].contains(&reason) => Some(
-            format!("TLS handshakes on its {} port (reason: {reason})", sample.label("listener")),
-        ),
+        HANDSHAKE_FAILURES if !["closed", "io"].contains(&reason) => Some(format!(
+            "TLS handshakes on its {} port (reason: {reason})",
+            sample.label("listener")
+        )),
         "grpc_server_handled_total"
             if sample.label("grpc_service") == "etcdserverpb.KV"
                 && ["PermissionDenied", "Unauthenticated", "ResourceExhausted"].contains(&code) =>
@@ -205,7 +208,16 @@ fn refused_clients(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
                  of the member's metrics, and only one could be read"
             ));
         }
-        for sample in probe.metrics.0.iter().filter(|sample| sample.value > 0.0) {
+        // Doctor and the issuers try the new certificates at every member.
+        let awaits_takeover = survey.is_in_transition() && !probe.is_in_transition();
+        if awaits_takeover {
+            report.unchecked(format!(
+                "the TLS handshakes that {name} has refused: the transition's own calls cause \
+                 some until the member is taken over"
+            ));
+        }
+        let counts = |sample: &&Sample| !awaits_takeover || sample.name != HANDSHAKE_FAILURES;
+        for sample in probe.metrics.0.iter().filter(|sample| sample.value > 0.0).filter(counts) {
             let Some(what) = refusal(sample) else { continue };
             let rises = !probe.earlier.is_empty() && sample.value > probe.earlier.value_of(sample);
             let when = if rises { ", and more just now" } else { "" };
