@@ -32,4 +32,4 @@ mod report;
 pub mod user_certificate;
 
 pub use machine::settings::is_foreign;
-pub use machine::takeover::saved::takeover_blocker;
+pub use machine::takeover::saved::Unfinished;

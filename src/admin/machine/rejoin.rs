@@ -65,8 +65,10 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         None if args.get(&CONFIG_FILE).is_none() => drop(context::readable_layout(args)?),
         _ => {}
     }
-    if context::is_default_dir(&context::layout(args)?) && saved::takeover_blocker().is_some() {
-        return Err(saved::interrupted());
+    if context::is_default_dir(&context::layout(args)?)
+        && let Some((command, _)) = saved::Unfinished::find()
+    {
+        return Err(command.error());
     }
     if token.is_some() {
         context::restore_package_directories(args)?;

@@ -259,8 +259,10 @@ def survives_a_power_loss_between_two_units(lab: Lab) -> None:
     db2.run("! systemctl start etcd && systemctl start etcd3 && ! systemctl is-active etcd3")
     found = findings(db2)
     require("join-unfinished" in found and "denied" not in found, f"doctor finds {found}")
+    summary = found["join-unfinished"]["summary"]
+    require(summary.startswith("`etcd join TOKEN` is unfinished"), f"doctor says: {summary}")
     for command in ("etcd rejoin", "etcd cert transition status"):
-        db2.fails(command, "repeat that command")
+        db2.fails(command, "`etcd join TOKEN` has not finished on this machine; repeat that command")
     db2.run(f"etcd join {token}")
     before = process(db2)
     db2.run(f"etcd join {token}")

@@ -30,7 +30,7 @@ use etcd_pki::certs::{ADMIN, Layout};
 use etcd_pki::issuer::{Role, Token};
 use old_member::{OldMember, Others, has_expired, loss_by_restarting};
 use restart::Restart;
-use saved::{SAVED_DIR, Saved};
+use saved::{SAVED_DIR, Saved, Unfinished};
 
 struct Takeover<'a> {
     old: OldMember,
@@ -71,7 +71,7 @@ pub(crate) fn run(
             return args.guard(&plan);
         }
         Some(mut saved) if !saved.is_switched => {
-            saved.restore()?;
+            saved.restore(Unfinished::takeover(token))?;
             Saved::forget()?;
         }
         _ => {}
@@ -186,7 +186,7 @@ impl Takeover<'_> {
                 "the member was not restarted, because {cause} Then repeat the command"
             )));
         }
-        let saved = self.switch(&carried)?;
+        let saved = self.switch(&carried, Unfinished::takeover(token))?;
         let config = new_unit(context)?.load().map_err(CommandError::Ended)?.config;
         let layout = Layout::of(layout.dir());
         report.enrolled(&config.member.name, Role::Member);
@@ -261,11 +261,11 @@ impl Takeover<'_> {
     }
 
     /// Exchanges the files while the old server still runs, and puts them back if ours could not start.
-    fn switch(&self, carried: &Carried) -> Result<Saved, CommandError> {
+    fn switch(&self, carried: &Carried, command: Unfinished) -> Result<Saved, CommandError> {
         let mut saved = Saved::take(&self.old)?;
-        let prepared = saved.replace_files(carried).and_then(|()| self.check_new_unit(carried));
+        let prepared = saved.replace_files(carried, command).and_then(|()| self.check_new_unit(carried));
         if let Err(error) = prepared {
-            saved.restore()?;
+            saved.restore(command)?;
             Saved::forget()?;
             return Err(error.after("The member keeps its unit and its settings, because the package's unit cannot run it:"));
         }

@@ -18,6 +18,7 @@ use etcd_base::types::shell::{shell_path, shell_word};
 use etcd_pki::certs::{
     CertError, New, make_dir, read_json, remove_file, remove_tree, rename, write_all, write_json,
 };
+use etcd_pki::issuer::Token;
 
 pub(crate) const SAVED_DIR: &str = "/etc/etcd/before-transition";
 const OURS: &str = "etcd.service";
@@ -28,8 +29,52 @@ const PREPARE_TIMERS: &str = "/usr/lib/etcd/prepare-timers";
 const UNIT_DIRS: [&str; 3] =
     ["/etc/systemd/system", "/run/systemd/system", "/usr/local/lib/systemd/system"];
 const BLOCKER: &str = "zz-etcd-transition.conf";
-const INTERRUPTED: &str = "`etcd init`, `etcd join` or `etcd cert transition abort` has not finished \
-     on this machine; repeat that command";
+
+/// The command that exchanges the files, and that has to be repeated if it is interrupted.
+#[derive(Clone, Copy)]
+pub struct Unfinished(&'static str);
+
+impl Unfinished {
+    const INIT: Self = Self("`etcd init`");
+    const JOIN: Self = Self("`etcd join TOKEN`");
+    pub(crate) const ABORT: Self = Self("`etcd cert transition abort`");
+    /// For a takeover that has not come to the files.
+    pub(crate) const TAKEOVER: Self = Self("`etcd init` or `etcd join TOKEN`");
+    /// A drop-in of 1.0.0 or earlier does not tell.
+    const ANY: Self = Self("`etcd init`, `etcd join` or `etcd cert transition abort`");
+
+    pub(super) fn takeover(token: Option<&Token>) -> Self {
+        if token.is_some() { Self::JOIN } else { Self::INIT }
+    }
+
+    /// The command that has left the drop-in which keeps `etcd.service` from starting, and that drop-in.
+    pub fn find() -> Option<(Self, PathBuf)> {
+        let path = Some(drop_in(OURS, BLOCKER)).filter(|path| path.exists())?;
+        Some((Self::named_in(&fs::read_to_string(&path).unwrap_or_default()), path))
+    }
+
+    fn named_in(drop_in: &str) -> Self {
+        let is_named = |command: &Self| drop_in.starts_with(&command.comment());
+        [Self::INIT, Self::JOIN, Self::ABORT].into_iter().find(is_named).unwrap_or(Self::ANY)
+    }
+
+    /// In backticks.
+    pub fn name(self) -> &'static str {
+        self.0
+    }
+
+    fn text(self) -> String {
+        format!("{} has not finished on this machine; repeat that command", self.0)
+    }
+
+    fn comment(self) -> String {
+        format!("# {}.\n", self.text())
+    }
+
+    pub(crate) fn error(self) -> CommandError {
+        CommandError::Failed(self.text())
+    }
+}
 
 /// How the member was started, beside the copies of its files.
 #[derive(Serialize, Deserialize)]
@@ -100,20 +145,11 @@ fn retire(unit: &str) -> Result<(), CommandError> {
 }
 
 /// A failed assertion fails the start, and puts the path of the explanation into the journal.
-fn block_ours() -> Result<(), CommandError> {
+fn block_ours(command: Unfinished) -> Result<(), CommandError> {
     let path = drop_in(OURS, BLOCKER);
-    let text = format!("# {INTERRUPTED}.\n[Unit]\nAssertPathExists=!{}\n", path.display());
+    let text = format!("{}[Unit]\nAssertPathExists=!{}\n", command.comment(), path.display());
     write_drop_in(OURS, BLOCKER, &text)?;
     systemctl::reload_units()
-}
-
-/// The drop-in that keeps `etcd.service` from starting, if a command has left it.
-pub fn takeover_blocker() -> Option<PathBuf> {
-    Some(drop_in(OURS, BLOCKER)).filter(|path| path.exists())
-}
-
-pub(crate) fn interrupted() -> CommandError {
-    CommandError::Failed(INTERRUPTED.to_owned())
 }
 
 fn unblock(unit: &str) -> Result<(), CommandError> {
@@ -157,8 +193,12 @@ impl Saved {
     }
 
     /// Puts the new files in place. The old server keeps running, and the unit stays blocked.
-    pub(super) fn replace_files(&self, carried: &Carried) -> Result<(), CommandError> {
-        block_ours()?;
+    pub(super) fn replace_files(
+        &self,
+        carried: &Carried,
+        command: Unfinished,
+    ) -> Result<(), CommandError> {
+        block_ours(command)?;
         if let Some(unit) = self.other_unit() {
             retire(unit)?;
         }
@@ -192,8 +232,8 @@ impl Saved {
     }
 
     /// Puts the old files back, and starts nothing. It can be repeated.
-    pub(crate) fn restore(&mut self) -> Result<(), CommandError> {
-        block_ours()?;
+    pub(crate) fn restore(&mut self, command: Unfinished) -> Result<(), CommandError> {
+        block_ours(command)?;
         self.set_switched(false)?;
         run("systemctl", &["disable", OURS])?;
         for file in present_files().iter().filter(|file| !self.files.contains(file)) {
@@ -219,6 +259,14 @@ fn command_of(old: &OldMember) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_drop_in_names_its_command_unless_an_earlier_release_has_written_it() {
+        for command in [Unfinished::INIT, Unfinished::JOIN, Unfinished::ABORT, Unfinished::ANY] {
+            let drop_in = format!("{}[Unit]\n", command.comment());
+            assert_eq!(Unfinished::named_in(&drop_in).name(), command.name());
+        }
+    }
 
     #[test]
     fn the_released_record_is_read() {

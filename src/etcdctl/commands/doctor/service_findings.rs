@@ -11,7 +11,7 @@ use super::service::{Examination, LocalService, Membership, Start};
 use super::survey::Survey;
 use super::units::Units;
 use etcd_admin::checklist::{Finding, Severity};
-use etcd_admin::{is_foreign, takeover_blocker};
+use etcd_admin::{Unfinished, is_foreign};
 use etcd_base::types::pki_files::DEFAULT_DIR;
 use etcd_config::{MemberFile, Policy, unknown_backup_variables};
 use etcd_installation::{Advice, CertTask, Installation};
@@ -28,8 +28,8 @@ pub(super) fn check(facts: &Facts, report: &mut Report) -> bool {
         return facts.joining.is_some();
     };
     // The unit is half written, so any other cure would fail.
-    if let Some(blocker) = service.is_unit().then(takeover_blocker).flatten() {
-        report.add(unfinished_takeover(&blocker));
+    if let Some((command, blocker)) = service.is_unit().then(Unfinished::find).flatten() {
+        report.add(unfinished_takeover(command, &blocker));
         return true;
     }
     let on = &service.installation;
@@ -215,12 +215,14 @@ fn unfinished_join(key: &Path, has_data: bool, on: &Installation) -> Finding {
         )
 }
 
-fn unfinished_takeover(blocker: &Path) -> Finding {
-    let summary = "`etcd init`, `etcd join` or `etcd cert transition abort` is unfinished on this \
-         machine, so etcd.service cannot start.";
+fn unfinished_takeover(command: Unfinished, blocker: &Path) -> Finding {
+    let summary =
+        format!("{} is unfinished on this machine, so etcd.service cannot start.", command.name());
     Finding::new(Severity::Critical, "join-unfinished", summary)
         .evidence([format!("the command has left {}", blocker.display())])
-        .advice("Repeat that command. If its token has expired, create a new token.")
+        .advice(
+            "Repeat that command. If it takes a token and that has expired, create a new token.",
+        )
 }
 
 /// The voters for which this machine's member waits, if it runs without a quorum.

@@ -10,7 +10,7 @@ use crate::cert::context::{self, Context};
 use crate::error::CommandError;
 use crate::machine::takeover::old_member::{has_expired, loss_by_restarting};
 use crate::machine::takeover::old_ways::delete_certificates;
-use crate::machine::takeover::saved::{SAVED_DIR, Saved, takeover_blocker};
+use crate::machine::takeover::saved::{SAVED_DIR, Saved, Unfinished};
 use crate::machine::voters::Voters;
 use crate::machine::{service, systemctl};
 use crate::report::Report;
@@ -40,7 +40,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         "stop the member"
     });
     // An interrupted run has had the consent.
-    if saved.is_switched && takeover_blocker().is_none() {
+    if saved.is_switched && Unfinished::find().is_none() {
         add_harms(&Local::read(args, context)?, context, &mut plan)?;
     }
     if let Some(preview) = args.guard(&plan)? {
@@ -49,7 +49,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
     saved.set_switched(false)?;
     systemctl::stop_with_helpers()?;
     let layout = context::layout(args)?;
-    saved.restore()?;
+    saved.restore(Unfinished::ABORT)?;
     delete_certificates(&layout)?;
     let mut report = Report::default();
     report.set("changed", true.into());

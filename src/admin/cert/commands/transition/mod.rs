@@ -12,7 +12,7 @@ use crate::error::CommandError;
 use crate::handler::{command, perform};
 use crate::machine::Machine;
 use crate::machine::takeover::old_member::OldMember;
-use crate::machine::takeover::saved;
+use crate::machine::takeover::saved::Unfinished;
 use crate::report::Report;
 use etcd_base::args::flags;
 use etcd_base::types::transition::Transition;
@@ -69,10 +69,12 @@ impl Local {
         let seen_within = args.duration(&SEEN_WITHIN, DEFAULT_SEEN_WITHIN)?.as_secs();
         let machine = Machine::find(layout.clone(), None, context)?;
         let stage = Transition::of(&layout.trust_state().revoked).filter(|_| machine.is_service);
+        if let Some((command, _)) = Unfinished::find() {
+            return Err(command.error());
+        }
         // Until the switch, the package's unit has default settings, and the old unit has the member.
-        let has_old_member = stage == Some(Transition::Open) && OldMember::find().is_some();
-        if has_old_member || saved::takeover_blocker().is_some() {
-            return Err(saved::interrupted());
+        if stage == Some(Transition::Open) && OldMember::find().is_some() {
+            return Err(Unfinished::TAKEOVER.error());
         }
         let stage = stage.ok_or_else(|| CommandError::Failed(
             "this machine has no member that `etcd init` or `etcd join` has taken over; run the command \
