@@ -8,7 +8,7 @@ use tokio::task::spawn_blocking;
 
 use super::reports::Report;
 use super::sync::locked;
-use super::{Cluster, Holdings, IssuerError, Reports, enrolment_text};
+use super::{Cluster, Holder, Holdings, IssuerError, Reports, Target, enrolment_text};
 use crate::certs::{CertError, CertificateInfo, Layout, MachineId, Pki, Purpose, Request};
 use etcd_base::tasks::{Stage, Supervisor};
 use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
@@ -19,42 +19,65 @@ use etcd_proto::etcdserverpb::Member;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The SANs that say which machine holds the certificates of a token with this name and number.
-pub(super) fn marks_for_token(
+/// Who redeems a token.
+#[derive(Default)]
+pub(super) struct Redeemer {
+    /// The SANs that say which machine holds the new certificates.
+    pub(super) marks: Vec<String>,
+    /// What the same machine has deleted by `etcd cert transition abort`.
+    pub(super) abandoned: Option<Target>,
+}
+
+/// `name` and `number` are the token's.
+pub(super) fn redeemer(
     pki: &Pki,
     request: &EnrolRequest,
     name: &str,
     number: Option<u64>,
     wanted: &[(Purpose, Request)],
-) -> Result<Vec<String>, CertError> {
+) -> Result<Redeemer, CertError> {
     let Some((purpose, csr)) = wanted.iter().find(|(purpose, _)| *purpose != Purpose::Server)
     else {
-        return Ok(Vec::new());
+        return Ok(Redeemer::default());
     };
     let proven = proven_peer(pki, request, csr)?;
     if *purpose == Purpose::Client {
-        return Ok(match proven {
+        let marks = match proven {
             Some(peer) if !pki.is_revoked(&peer)? => [peer.holder()]
                 .into_iter()
                 .chain(MachineId::of(&peer).map(MachineId::mark))
                 .collect(),
             _ => Vec::new(),
-        });
+        };
+        return Ok(Redeemer { marks, abandoned: None });
     }
     // A repeated request has the key of a certificate that the machine may not have received.
     let mut repeated = pki.issued()?;
     repeated.retain(|info| info.public_key == csr.public());
     let revoked = pki.trust_state()?.revoked;
-    let own = proven.iter().chain(&repeated).filter(|peer| peer.is_held_by(name));
+    let mut own = Vec::from_iter(proven.into_iter().chain(repeated));
+    own.retain(|peer| peer.is_held_by(name));
+    // In a transition only the machine with the member's data can enrol, so it needs no earlier key.
+    let mut abandoned = None;
+    if own.is_empty() && pki.is_in_transition()? {
+        let holdings = Holdings::read(pki)?;
+        let held = holdings.unrevoked(&Holder::named(name)).into_iter();
+        own = held
+            .filter(|it| it.belongs_to_member() && MachineId::of(it).is_some())
+            .cloned()
+            .collect();
+        let target = Target { certificates: own.clone(), has_renewals: true, ..Target::default() };
+        abandoned = (!own.is_empty()).then_some(target);
+    }
     let is_cut_off = |peer: &CertificateInfo| {
         peer.scopes().iter().any(|(scope, it)| *it < scope.cutoff(&revoked))
     };
     let replacements = pki.revoked_names()?;
-    let machine = match own.filter(|peer| !is_cut_off(peer)).map(MachineId::of).max() {
+    let machine = match own.iter().filter(|peer| !is_cut_off(peer)).map(MachineId::of).max() {
         Some(known) if !replacements.iter().any(|it| it.replaces(name, known)) => known,
         _ => Some(pki.machine_id_from(name, number)?),
     };
-    Ok(Vec::from_iter(machine.map(MachineId::mark)))
+    Ok(Redeemer { marks: Vec::from_iter(machine.map(MachineId::mark)), abandoned })
 }
 
 /// The peer certificate whose key has signed for `csr`. It may have expired.

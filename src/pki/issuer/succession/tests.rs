@@ -82,6 +82,33 @@ fn only_the_earlier_machine_is_retired_whichever_release_has_signed() {
 }
 
 #[test]
+fn a_second_takeover_ends_the_certificates_of_the_first_and_is_no_successor() {
+    for is_in_transition in [true, false] {
+        let records = Records::new();
+        let first = machine(&records.days_ago(1), 1, true);
+        let pki = records.days_ago(0);
+        if is_in_transition {
+            pki.open_transition(7).unwrap();
+        }
+        let validity = pki.validity(DAY);
+        let leaf =
+            Leaf { common_name: "db".to_owned(), hosts: vec![], purpose: Purpose::Peer, validity };
+        let csr = Request::make(&leaf, &Key::generate().unwrap()).unwrap();
+        let wanted = [(Purpose::Peer, Request::read("", &csr).unwrap())];
+        let Redeemer { marks, abandoned } =
+            redeemer(&pki, &EnrolRequest::default(), "db", None, &wanted).unwrap();
+        if let Some(abandoned) = abandoned {
+            abandoned.apply(&pki).unwrap();
+        }
+        let second = issue(&pki, "db", Purpose::Peer, marks);
+        poll(&pki, 1, &second);
+        let revoked = [&first[0], &first[1], &second].map(|it| pki.is_revoked(it).unwrap());
+        assert_eq!(revoked, [is_in_transition, is_in_transition, false]);
+        assert_eq!(Holdings::read(&pki).unwrap().is_successor("db", 1), !is_in_transition);
+    }
+}
+
+#[test]
 fn a_server_certificate_that_was_issued_by_hand_for_the_successor_stays() {
     let records = Records::new();
     let old = machine(&records.days_ago(3), 1, true);
