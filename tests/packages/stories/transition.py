@@ -492,6 +492,10 @@ def sole_member_under_the_tutorials_unit(lab: Lab) -> None:
     host.fails("etcdctl --endpoints http://localhost:2379 get first")
     host.run(f"etcd init --address {host.address} --now && etcdctl get first | grep day")
     eventually(host.run, "etcdctl doctor")
+    host.play("take-over-user")
+    host.run(f'grep -w "^Uid:.$(id -u etcd)" /proc/{process(host).strip()}/status')
+    host.run("etcdctl get first | grep day && systemctl start etcd-backup")
+    eventually(host.run, "etcdctl doctor")
     host.destroy()
     del lab.machines[4]
 
