@@ -6,6 +6,7 @@ import re
 import ssl
 import subprocess
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from client import ERRORS, Client
 from go_hosts import make_old_certificates, new_centos_host, old_settings, use_old_gateway
@@ -515,11 +516,29 @@ def mends_two_first_members(lab: Lab) -> None:
     db1.run("etcd cert transition status")
 
 
+@chapter
+def joins_twice_and_at_once(lab: Lab) -> None:
+    """db2 goes back, and then joins at the same moment as db3."""
+    db1, db2, db3 = lab.three()
+    serial = OUTSIDE.run(f"openssl x509 -noout -serial -in {db2.path('/etc/etcd/pki/peer.crt')}").split("=")[1].strip()
+    db2.run("etcd cert transition abort")
+    lab.wait_until_whole()
+    tokens = {host: db1.token(f"--role member --name {host.name} --can-issue") for host in (db2, db3)}
+    with ThreadPoolExecutor() as pool:
+        printed = list(pool.map(lambda host: host.run(f"etcd join {tokens[host]} 2>&1"), tokens))
+    waited = [text for text in printed if "waiting until another member has restarted" in text]
+    require(len(waited) == 1, f"the joins have not taken turns: {printed}")
+    require(db1.run("etcdctl lease list").startswith("found 0 leases"), "a join has left its lease")
+    eventually(OUTSIDE.run, f"openssl crl -noout -text -in {db1.path('/etc/etcd/pki/peer.crl')} | grep -i {serial}")
+    has_kept_writing(lab)
+
+
 def secure_twice(lab: Lab) -> None:
     plaintext_cluster_of_three_kinds(lab)
     mends_two_first_members(lab)
-    join(lab, lab[3])
+    joins_twice_and_at_once(lab)
     ends_without_a_restart(lab, None, "in plaintext")
+    lab[1].run("etcd leave db2 --dry-run")
 
 
 def secure_other_setups(lab: Lab) -> None:

@@ -9,6 +9,7 @@ pub(crate) mod old_ways;
 mod restart;
 pub(crate) mod root_login;
 pub(crate) mod saved;
+pub(crate) mod turn;
 
 use super::enrolment::Root;
 use super::joined::Joined;
@@ -31,6 +32,7 @@ use etcd_pki::issuer::{Role, Token};
 use old_member::{OldMember, Others, has_expired, loss_by_restarting};
 use restart::Restart;
 use saved::{SAVED_DIR, Saved, Unfinished};
+use turn::Turn;
 
 struct Takeover<'a> {
     old: OldMember,
@@ -126,6 +128,8 @@ fn repeat(
     if let Some(preview) = args.guard(&plan)? {
         return Ok(Some(preview));
     }
+    let turn = is_needed.then(|| Turn::wait(&config, layout, &plan, args, context)).transpose()?;
+    let voters = turn.as_ref().map_or(&voters, |turn| &turn.voters);
     saved.commit()?;
     let mut report = Report::default();
     report.set("changed", is_needed.into());
@@ -176,23 +180,14 @@ impl Takeover<'_> {
         report.steps(&steps);
         report.set("changed", true.into());
         old_ways::record(old, &self.others, layout, context)?;
-        let voters = Voters::around(&old.config)?;
-        // Another member may have stopped meanwhile, perhaps for its own takeover.
-        if let Some(cause) = loss_by_restarting(&old.config, voters.as_ref(), context.seconds())
-            && plan.harms.iter().all(|(harm, _)| *harm != Harm::Quorum)
-            && !args.consent()?.accepted.contains(&Harm::Quorum)
-        {
-            return Err(CommandError::Failed(format!(
-                "the member was not restarted, because {cause} Then repeat the command"
-            )));
-        }
+        let layout = Layout::of(layout.dir());
+        let turn = Turn::wait(&old.config, &layout, &plan, args, context)?;
         let saved = self.switch(&carried, Unfinished::takeover(token))?;
         let config = new_unit(context)?.load().map_err(CommandError::Ended)?.config;
-        let layout = Layout::of(layout.dir());
         report.enrolled(&config.member.name, Role::Member);
         Restart { config: &config, layout: &layout }.complete(
             Some(&saved),
-            voters.as_ref(),
+            turn.voters.as_ref(),
             &mut report,
         )?;
         Ok(report)
@@ -263,7 +258,8 @@ impl Takeover<'_> {
     /// Exchanges the files while the old server still runs, and puts them back if ours could not start.
     fn switch(&self, carried: &Carried, command: Unfinished) -> Result<Saved, CommandError> {
         let mut saved = Saved::take(&self.old)?;
-        let prepared = saved.replace_files(carried, command).and_then(|()| self.check_new_unit(carried));
+        let prepared =
+            saved.replace_files(carried, command).and_then(|()| self.check_new_unit(carried));
         if let Err(error) = prepared {
             saved.restore(command)?;
             Saved::forget()?;

@@ -11,6 +11,7 @@ use crate::error::CommandError;
 use crate::machine::takeover::old_member::{has_expired, loss_by_restarting};
 use crate::machine::takeover::old_ways::delete_certificates;
 use crate::machine::takeover::saved::{SAVED_DIR, Saved, Unfinished};
+use crate::machine::takeover::turn::Turn;
 use crate::machine::voters::Voters;
 use crate::machine::{service, systemctl};
 use crate::report::Report;
@@ -40,14 +41,20 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         "stop the member"
     });
     // An interrupted run has had the consent.
-    if saved.is_switched && Unfinished::find().is_none() {
-        add_harms(&Local::read(args, context)?, context, &mut plan)?;
+    let is_first_run = saved.is_switched && Unfinished::find().is_none();
+    let local = is_first_run.then(|| Local::read(args, context)).transpose()?;
+    if let Some(local) = &local {
+        add_harms(local, context, &mut plan)?;
     }
     if let Some(preview) = args.guard(&plan)? {
         return Ok(preview);
     }
+    let turn =
+        local.map(|it| Turn::wait(&it.config, &it.layout, &plan, args, context)).transpose()?;
     saved.set_switched(false)?;
     systemctl::stop_with_helpers()?;
+    // Ending the turn needs a certificate, and the other commands now see that the member is down.
+    drop(turn);
     let layout = context::layout(args)?;
     saved.restore(Unfinished::ABORT)?;
     delete_certificates(&layout)?;
