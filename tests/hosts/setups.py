@@ -10,6 +10,8 @@ from hosts import Host, eventually, require
 
 Settings = dict[str, str]
 TLS_SETTINGS = ("cert-file", "key-file", "trusted-ca-file", "client-cert-auth")
+# A client that verifies strictly refuses a CA without it.
+CA_KEY_USAGE = "-addext keyUsage=critical,keyCertSign,cRLSign"
 # Only `openssl ca` takes a validity that has begun in the past.
 OPENSSL_CA = """[ca]
 default_ca = old
@@ -21,6 +23,9 @@ default_md = sha256
 unique_subject = no
 copy_extensions = copy
 policy = any
+x509_extensions = leaf
+[leaf]
+authorityKeyIdentifier = keyid
 [any]
 commonName = supplied
 """
@@ -49,6 +54,8 @@ def as_yaml(settings: Settings) -> str:
 
 def openssl(folder: Path, name: str, options: str) -> None:
     command = f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name} {options}"
+    if "-CA" not in options.split():
+        command += f" {CA_KEY_USAGE}"
     files = ["-keyout", f"{name}.key", "-out", f"{name}.crt"]
     subprocess.run([*command.split(), *files], cwd=folder, check=True, capture_output=True)
 

@@ -15,7 +15,7 @@ def make_certificates(hosts):
     PKI.mkdir()
     run(f"openssl genrsa -out {PKI}/jwt.key 2048")
     new_key = "openssl req -x509 -days 2 -noenc -newkey ec -pkeyopt ec_paramgen_curve:P-256"
-    run(f"{new_key} -subj /CN=ca -keyout {PKI}/ca.key -out {PKI}/ca.crt")
+    run(f"{new_key} -subj /CN=ca -addext keyUsage=critical,keyCertSign -keyout {PKI}/ca.key -out {PKI}/ca.crt")
     leaf = f"{new_key} -CA {PKI}/ca.crt -CAkey {PKI}/ca.key -addext basicConstraints=CA:FALSE"
     # With authentication on, its JSON gateway refuses a certificate that has a common name.
     run(f"{leaf} -subj /O=clients -keyout {PKI}/client.key -out {PKI}/client.crt")

@@ -27,6 +27,8 @@ def decode(text: str) -> str:
 
 def tls_context(ca: object, certificate: object, key: object) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    # As Patroni and other clients do by default since Python 3.13.
+    context.verify_flags |= ssl.VERIFY_X509_STRICT
     context.load_verify_locations(str(ca))
     context.load_cert_chain(str(certificate), str(key))
     return context

@@ -8,6 +8,7 @@ import threading
 from client import Client
 from hosts import LAYERS, WIRE, Host, eventually, power_on, require
 from lab import BUILT, CLIENT, CLIENT_FILES, OUTSIDE, PROGRAMS, Lab, Machine, block, chapter, copy
+from setups import CA_KEY_USAGE
 
 NETWORK = "atomic.io/network/config"
 CURL = f"curl --silent --noproxy '*' --max-time 5 --cacert {CLIENT}/ca.crt"
@@ -79,7 +80,7 @@ def use_old_gateway(lab: Lab) -> None:
 
 def make_old_certificates() -> None:
     new = "openssl req -x509 -newkey rsa:2048 -nodes -days 2"
-    OUTSIDE.run(f"""mkdir {CLIENT} && cd {CLIENT} && {new} -subj /CN=ca -keyout ca.key -out ca.crt &&
+    OUTSIDE.run(f"""mkdir {CLIENT} && cd {CLIENT} && {new} -subj /CN=ca {CA_KEY_USAGE} -keyout ca.key -out ca.crt &&
         {new} -subj /CN=etcd -CA ca.crt -CAkey ca.key -keyout writer.key -out writer.crt \
         -addext basicConstraints=CA:false -addext subjectAltName=IP:10.0.0.5,IP:10.0.0.6,IP:10.0.0.7,IP:{WIRE}""")
 
