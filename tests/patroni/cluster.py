@@ -136,7 +136,9 @@ class Cluster:
         old = shutil.copytree(database.PKI, WORK / "pki-before-rotation")
         self.first.run("etcd cert rotate-ca start")
         self.give_patroni_its_certificate()
-        self.first.run("etcd cert rotate-ca finish")
+        # Patroni is not restarted, so the members close its old connections after the timeout.
+        finish = "etcd cert rotate-ca finish --timeout 10s"
+        eventually("the old CAs are dropped", lambda: self.first.run(finish))
         # From now on its ca.crt has the new root alone.
         self.give_patroni_its_certificate()
         for host in self.hosts:
