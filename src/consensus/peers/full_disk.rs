@@ -4,13 +4,13 @@
 //! space. If none appears, the stream fails: a leader does not purge entries that are in flight,
 //! and would fill its own disk.
 
-use std::future::ready;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
 use tokio::time::timeout;
 use tonic::Status;
 
+use super::network::until_error;
 use etcd_proto::peer::AppendRequest;
 use etcd_storage::disk_space::Space;
 
@@ -53,16 +53,12 @@ where
     let overdue = async move {
         while stalls.wait_for(|stalled| *stalled).await.is_ok() {
             if timeout(STALL_TIMEOUT, stalls.wait_for(|stalled| !stalled)).await.is_err() {
-                return Some(Err(no_space()));
+                return no_space();
             }
         }
         std::future::pending().await
     };
-    // `None` marks the end of the responses; `select` alone would keep waiting for the timer
-    // stream.
-    let responses = responses.map(Some).chain(futures::stream::iter([None]));
-    futures::stream::select(responses, futures::stream::once(overdue))
-        .scan((), |(), response| ready(response))
+    until_error(responses, overdue)
 }
 
 fn no_space() -> Status {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
-use futures::{Stream, StreamExt};
+use futures::{FutureExt, Stream, StreamExt};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{
     Backoff, RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential,
@@ -283,12 +283,14 @@ impl PeerClient {
             let (_, acknowledged) = *first.get_or_init(|| (term, all.get(term, target, store())));
             outgoing(&shared, target, &request, acknowledged)
         });
+        let overdue = self.network.shared.retention.until_overdue(self.target);
+        let overdue = overdue.map(|()| Status::unavailable("it lags behind the retained Raft log"));
         let call = client.append(requests);
         let ping_timeout = self.network.links.identity().ping_timeout;
         let replies = self.within(RPCTypes::AppendEntries, ping_timeout, call).await?.into_inner();
         let stop = self.network.links.stop_token();
         let replies = replies.take_until(async move { stop.stopped().await });
-        let replies = until_error(replies).map(move |reply| {
+        let replies = until_error(replies, overdue).map(move |reply| {
             let reply = reply.map_err(|status| self.failed(&status))?;
             let response = wire::to_appended(reply).map_err(|error| self.malformed(&error))?;
             let (term, acknowledged) = began.get().copied().unwrap_or_default();
@@ -316,15 +318,21 @@ fn outgoing(
     AppendRequest { acknowledged, ..wire::from_append(request) }
 }
 
-/// Ends a stream after its first error. If the HTTP status is not 200, as from a proxy, tonic repeats
-/// the error for ever, and openraft reads a stream to its end without yielding.
-fn until_error<T>(
+/// Ends a stream after its first error, or with that of `failure`. If the HTTP status is not 200, as from
+/// a proxy, tonic repeats the error for ever, and openraft reads a stream to its end without yielding.
+pub(super) fn until_error<T>(
     replies: impl Stream<Item = Result<T, Status>>,
+    failure: impl Future<Output = Status>,
 ) -> impl Stream<Item = Result<T, Status>> {
-    stream::unfold(Some(Box::pin(replies)), async |replies| {
-        let mut replies = replies?;
-        let reply = replies.next().await?;
-        let rest = reply.is_ok().then_some(replies);
+    stream::unfold(Some((Box::pin(replies), Box::pin(failure))), async |open| {
+        let (mut replies, mut failure) = open?;
+        // The failure comes first, or a stream that always has a reply would never end.
+        let reply = tokio::select! {
+            biased;
+            status = &mut failure => Err(status),
+            reply = replies.next() => reply?,
+        };
+        let rest = reply.is_ok().then_some((replies, failure));
         Some((reply, rest))
     })
     .fuse()
@@ -359,7 +367,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     }
 
     /// Replicates over one bidirectional gRPC stream. Single messages have no timeout, since HTTP/2
-    /// pings detect a dead peer.
+    /// pings detect a dead peer, and `log_retention.rs` one that stays behind.
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
@@ -430,7 +438,7 @@ mod tests {
     #[tokio::test]
     async fn responses_end_with_an_error_that_repeats() {
         let errors = stream::repeat_with(|| Err(Status::unavailable("503")));
-        let replies = until_error(stream::iter([Ok(1)]).chain(errors));
+        let replies = until_error(stream::iter([Ok(1)]).chain(errors), std::future::pending());
         assert_eq!(replies.map(Result::ok).take(5).collect::<Vec<_>>().await, [Some(1), None]);
     }
 }

@@ -3,13 +3,16 @@
 //! openraft counts entries, but an entry can hold a megabyte, so that bounds neither disk use nor
 //! replay time; this module counts bytes too. While a snapshot is being sent nothing is purged, so
 //! that its receiver can catch up from the log afterwards.
+//!
+//! openraft also postpones a purge while a replication stream may still read those entries. A follower
+//! whose disk hangs keeps its stream open, and would fill the leader's disk, so such a stream is ended.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use super::progress::matched;
 use super::types::LogId;
@@ -29,12 +32,16 @@ const HOLD_AFTER_SEND: Duration = Duration::from_secs(30);
 /// Bytes of log retained for receivers of snapshots, unless [`RetentionGuard::allow`] grants more.
 /// Beyond that they need another snapshot.
 const MAX_HELD_BYTES: u64 = 4 << 30;
+/// How long followers may postpone a purge, so that a short stall costs them no snapshot.
+const MAX_POSTPONEMENT: Duration = Duration::from_secs(10);
 
 /// Tracks the size of the Raft log in bytes, to decide when to snapshot and how far to purge.
 #[derive(Debug)]
 pub(crate) struct Retention {
     state: Mutex<State>,
     due: Notify,
+    /// The followers that have last postponed a purge for too long.
+    laggards: watch::Sender<Vec<u64>>,
 }
 
 /// Suspends purging of the log until [`HOLD_AFTER_SEND`] after it is dropped.
@@ -79,6 +86,8 @@ struct State {
     allowed: u64,
     /// Receivers of snapshots that still lag, each with its match index when it was last checked.
     catching_up: BTreeMap<u64, Option<u64>>,
+    /// The oldest purge that is not known to be done, as its index and the time of its request.
+    requested: Option<(u64, Instant)>,
 }
 
 /// A log index, with the total bytes of the committed entries up to and including it.
@@ -95,6 +104,13 @@ impl State {
         let wanted = self.holds > 0 || self.released.is_some_and(lately);
         let oldest = self.marks.front().map_or(self.total, |mark| mark.total);
         wanted && self.total - oldest < scaled(MAX_HELD_BYTES).max(self.allowed)
+    }
+
+    /// Notes the request to purge up to `cut`, and returns whether an earlier one is overdue.
+    fn request_purge(&mut self, now: Instant, cut: u64, purged: Option<u64>) -> bool {
+        self.requested.take_if(|(index, _)| purged >= Some(*index));
+        let (_, since) = *self.requested.get_or_insert((cut, now));
+        now.duration_since(since) >= MAX_POSTPONEMENT
     }
 
     /// Renews the suspension for each receiver that has advanced but has not reached index `target`.
@@ -122,7 +138,20 @@ impl State {
 
 impl Retention {
     pub(crate) fn new() -> Self {
-        Self { state: Mutex::default(), due: Notify::new() }
+        Self { state: Mutex::default(), due: Notify::new(), laggards: watch::Sender::default() }
+    }
+
+    /// Completes when the replication stream that is now opened to `member` has to end.
+    pub(crate) fn until_overdue(&self, member: u64) -> impl Future<Output = ()> + use<> {
+        let mut laggards = self.laggards.subscribe();
+        async move {
+            while laggards.changed().await.is_ok() {
+                if laggards.borrow_and_update().contains(&member) {
+                    return;
+                }
+            }
+            std::future::pending().await
+        }
     }
 
     /// Suspends purging for the transfer of a snapshot that covers at least index `promised`.
@@ -180,6 +209,18 @@ impl Retention {
         self.state.lock().follow_receivers(Instant::now(), target, matched);
     }
 
+    /// Ends the streams of the followers that lack entries up to `cut`, if a purge is overdue.
+    fn end_overdue_streams(&self, core: &Core, cut: u64) {
+        let metrics = core.metrics();
+        let metrics = metrics.borrow_watched();
+        let purged = metrics.purged.map(|purged| purged.index);
+        if self.state.lock().request_purge(Instant::now(), cut, purged) {
+            let followers = metrics.replication.iter().flatten();
+            let lagging = followers.filter(|(_, matched)| matched.is_none_or(|it| it.index < cut));
+            self.laggards.send_replace(lagging.map(|(member, _)| *member).collect());
+        }
+    }
+
     /// Triggers snapshots by log size, and purges the log after every snapshot, until `stop`.
     pub(crate) async fn run(&self, core: Core, entries: u64, stop: Stop) {
         let stopped = stop.stopped();
@@ -199,8 +240,9 @@ impl Retention {
                     saved = now;
                     // Even a follower that keeps up may lack the newest snapshot's last entries.
                     self.follow_receivers(&core, before.map_or(0, |before| before.index));
-                    let cut = now.and_then(|now| self.cut(now.index, entries));
-                    if let Some(cut) = cut && core.trigger().purge_log(cut).await.is_err() { return }
+                    let Some(cut) = now.and_then(|now| self.cut(now.index, entries)) else { continue };
+                    if core.trigger().purge_log(cut).await.is_err() { return }
+                    self.end_overdue_streams(&core, cut);
                 }
             }
         }
@@ -274,6 +316,22 @@ mod tests {
                 state.follow_receivers(now, 100, |_| *index);
                 assert_eq!(state.is_held(now), *is_held, "{index:?} of {checks:?}");
             }
+        }
+    }
+
+    #[test]
+    fn a_purge_is_overdue_only_if_none_has_reached_its_index_in_time() {
+        let mut state = State::default();
+        let mut now = Instant::now();
+        for (cut, purged, is_overdue) in [
+            (10, None, false),
+            (20, Some(10), false),
+            (30, Some(10), false),
+            (40, Some(19), true),
+            (50, Some(40), false),
+        ] {
+            assert_eq!(state.request_purge(now, cut, purged), is_overdue, "{cut}");
+            now += MAX_POSTPONEMENT / 2;
         }
     }
 

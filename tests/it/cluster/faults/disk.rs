@@ -7,14 +7,14 @@ use std::process::Command;
 
 use super::{Trial, hold_for, others, rounds};
 use crate::support::allowed::{own_disk, skip};
-use crate::support::cluster::requests::{put, rpc_briefly};
+use crate::support::cluster::requests::{put, rpc_briefly, try_put};
 use crate::support::cluster::{Cluster, Plan};
 use crate::support::http;
 use crate::support::process::Process;
 use crate::support::server::Kind;
 use crate::support::session::put_request;
 use crate::support::shim;
-use crate::support::wait::eventually;
+use crate::support::wait::{comes_true, eventually};
 
 /// Adds the preloaded disk shim to a plan; it reads faults from the file `rules` in each member's
 /// directory. `None` if the daemon does not sync through libc, so that the shim cannot intercept
@@ -164,6 +164,39 @@ async fn a_leader_whose_disk_hangs_holds_up_nobody_else() {
             })
             .await;
     }
+}
+
+/// The follower still responds to pings, so its replication stream does not break by itself.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: .ci/run faults"]
+async fn a_follower_whose_disk_hangs_does_not_fill_the_disk_of_the_leader() {
+    let mut cluster = Cluster::start(Plan::production().variable("STORAGE_SCALE", "256")).await;
+    let leader = cluster.leader().await;
+    let stuck = cluster.follower().await;
+    let rules = cluster.members[stuck].home().join("rules");
+    std::fs::write(&rules, format!("sync .wal slow {FOR_GOOD}")).unwrap();
+    let value = "v".repeat(20_000);
+    let write = async || {
+        let _ = try_put(&cluster.client(leader), put_request("key", &value)).await;
+    };
+    let wal = cluster.members[leader].data().join("member/wal");
+    let segments = || {
+        let files = std::fs::read_dir(&wal).unwrap().map(|entry| entry.unwrap().path());
+        Vec::from_iter(files.filter(|path| path.extension().is_some_and(|it| it == "wal")))
+    };
+    for _ in 0..50 {
+        write().await;
+    }
+    let lacked = segments().into_iter().max().unwrap();
+    comes_true("the leader to delete entries that the follower lacks", async || {
+        write().await;
+        (!lacked.exists()).then_some(())
+    })
+    .await;
+    cluster.kill(stuck);
+    std::fs::remove_file(&rules).unwrap();
+    cluster.restart(stuck).await;
+    cluster.same_everywhere().await;
 }
 
 /// The followers still respond to heartbeats, but nothing commits. The health checker judges the
