@@ -61,6 +61,10 @@ func pauseLeader(c *cluster) {
 func isolate(c *cluster, m *member) {
 	heal := c.network.cut(m, c.members...)
 	defer heal()
+	awaitIsolation(c, m)
+}
+
+func awaitIsolation(c *cluster, m *member) {
 	c.awaitWrites(c.next(m))
 	missed := c.revision(c.next(m))
 	c.await(m.name()+" to lose its leader", func(context.Context) error {
@@ -73,22 +77,42 @@ func isolate(c *cluster, m *member) {
 }
 
 var snapshotReceived = regexp.MustCompile(`(?m)^etcd_network_snapshot_receive_success\S* [1-9]`)
+var peerInactive = regexp.MustCompile(`(?m)^etcd_network_active_peers\S* 0`)
 
 func isolateUntilSnapshot(c *cluster) {
 	m := c.follower()
 	c.await("a snapshot at "+m.name(), func(context.Context) error {
-		isolate(c, m)
+		isolateUntilDisconnected(c, m)
 		c.awaitWrites(m)
-		response, err := http.Get(m.url(firstClientPort) + "/metrics")
-		require.NoError(c.t, err)
-		defer response.Body.Close()
-		metrics, err := io.ReadAll(response.Body)
-		require.NoError(c.t, err)
-		if !snapshotReceived.Match(metrics) {
+		if !snapshotReceived.Match(metrics(c, m)) {
 			return errors.New("it has caught up from the log")
 		}
 		return nil
 	})
+}
+
+// The leader keeps the entries for a connection that is still open, and the network delivers them afterwards.
+func isolateUntilDisconnected(c *cluster, m *member) {
+	leader := c.leader()
+	heal := c.network.cut(m, c.members...)
+	defer heal()
+	awaitIsolation(c, m)
+	c.await("the leader to disconnect "+m.name(), func(context.Context) error {
+		if !peerInactive.Match(metrics(c, leader)) {
+			return errors.New("all its peers are active")
+		}
+		return nil
+	})
+	c.awaitWrites(c.next(m))
+}
+
+func metrics(c *cluster, m *member) []byte {
+	response, err := http.Get(m.url(firstClientPort) + "/metrics")
+	require.NoError(c.t, err)
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
+	require.NoError(c.t, err)
+	return text
 }
 
 func cutOneLink(c *cluster) {
