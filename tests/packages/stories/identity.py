@@ -1,5 +1,6 @@
 """A certificate says whose it is. Each story begins with the used cluster of trust.py."""
 
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 from client import ERRORS, Client, tls_context
@@ -51,8 +52,9 @@ def namesake_of_a_member(lab: Lab) -> None:
 
 
 def is_open(connection: Client) -> bool:
-    with suppress(*ERRORS):
-        return bool(connection.call("cluster/member/list"))
+    # After a broken pipe, Python leaves OpenSSL's error with the thread, where another connection would find it.
+    with suppress(*ERRORS), ThreadPoolExecutor(1) as own_thread:
+        return bool(own_thread.submit(connection.call, "cluster/member/list").result())
     return False
 
 
