@@ -268,7 +268,7 @@ subjects:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: etcd-label-6851f72a
+  name: etcd-label-483c8d13
   labels:
     app.kubernetes.io/instance: etcd
     app.kubernetes.io/name: etcd-label
