@@ -8,7 +8,7 @@ use super::addresses::{OtherIssuers, texts};
 use super::admission::Admission;
 use super::records::{Membership, Record, Role, Tokens};
 use super::reports::{Report, Reports};
-use super::succession::{Redeemer, redeemer};
+use super::succession::redeemer;
 use super::{
     Holder, Holdings, ISSUER_NAME, MAX_STORED, Target, admin_text, enrolment_text, renewal_text,
     report_text, shared_with,
@@ -134,7 +134,8 @@ impl CsrSigner {
             },
         };
         let listed = admission.listed_member().map_err(Refusal::Request)?;
-        let Redeemer { marks, abandoned } = redeemer(&pki, request, &record.name, number, &wanted)?;
+        let redeemer = redeemer(&pki, request, &record.name, number, &wanted)?;
+        let marks = &redeemer.marks;
         let mut leaves = Vec::new();
         for (purpose, csr) in &wanted {
             let (kept, predecessor) = present(&pki, request, &record.name, *purpose, csr)?;
@@ -162,14 +163,7 @@ impl CsrSigner {
             // Persist the enrolment token's use before signing, so that a crash gives no extra use.
             self.tokens().write(&pki, &record)?;
         }
-        if let Some(abandoned) = abandoned {
-            abandoned.apply(&pki)?;
-            tracing::info!(
-                logger = "audit",
-                name = record.name,
-                "revoked the certificates of a member's earlier takeover"
-            );
-        }
+        redeemer.revoke_abandoned(&pki, &record.name)?;
         if record.can_issue {
             let name = &record.name;
             let right = format!("token {}", record.id);

@@ -25,7 +25,17 @@ pub(super) struct Redeemer {
     /// The SANs that say which machine holds the new certificates.
     pub(super) marks: Vec<String>,
     /// What the same machine has deleted by `etcd cert transition abort`.
-    pub(super) abandoned: Option<Target>,
+    abandoned: Option<Target>,
+}
+
+impl Redeemer {
+    /// Call this once the token is accepted.
+    pub(super) fn revoke_abandoned(&self, pki: &Pki, name: &str) -> Result<(), CertError> {
+        let Some(abandoned) = &self.abandoned else { return Ok(()) };
+        abandoned.apply(pki)?;
+        tracing::info!(logger = "audit", name, "revoked the certificates of an earlier takeover");
+        Ok(())
+    }
 }
 
 /// `name` and `number` are the token's.

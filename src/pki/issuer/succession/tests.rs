@@ -95,12 +95,9 @@ fn a_second_takeover_ends_the_certificates_of_the_first_and_is_no_successor() {
             Leaf { common_name: "db".to_owned(), hosts: vec![], purpose: Purpose::Peer, validity };
         let csr = Request::make(&leaf, &Key::generate().unwrap()).unwrap();
         let wanted = [(Purpose::Peer, Request::read("", &csr).unwrap())];
-        let Redeemer { marks, abandoned } =
-            redeemer(&pki, &EnrolRequest::default(), "db", None, &wanted).unwrap();
-        if let Some(abandoned) = abandoned {
-            abandoned.apply(&pki).unwrap();
-        }
-        let second = issue(&pki, "db", Purpose::Peer, marks);
+        let redeemer = redeemer(&pki, &EnrolRequest::default(), "db", None, &wanted).unwrap();
+        redeemer.revoke_abandoned(&pki, "db").unwrap();
+        let second = issue(&pki, "db", Purpose::Peer, redeemer.marks);
         poll(&pki, 1, &second);
         let revoked = [&first[0], &first[1], &second].map(|it| pki.is_revoked(it).unwrap());
         assert_eq!(revoked, [is_in_transition, is_in_transition, false]);
