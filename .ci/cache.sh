@@ -31,13 +31,25 @@ from_pypi() { # FOLDER ARGUMENT-OF-PIP...
 
 from_go() { GOBIN=$1 twice go install "$2"; } # FOLDER PACKAGE@VERSION
 
+is_held_by_this_checkout() { [[ ${CI:-} != true && $(<"$cache/lock") == "$PWD" ]]; }
+
 # Holds the cache until this shell ends. Its children must close descriptor 8, or one that is left over keeps the lock.
+# Runs of one checkout need the same files, so they share the cache. A run with CI=true deletes builds, and shares nothing.
 lock_cache() {
   mkdir -p "$cache"
-  exec 8>"$cache/lock"
-  flock --nonblock 8 && return
-  say "waiting for another run that uses $cache"
-  flock 8
+  exec 8>>"$cache/lock"
+  if ! flock --nonblock 8; then
+    if flock --shared --nonblock 8 && is_held_by_this_checkout; then return; fi
+    say "waiting for another run that uses $cache"
+    flock 8
+  fi
+  empty_if_over 4 "$PACKAGING_CACHE"
+  if [[ ${CI:-} != true ]]; then
+    say "$PWD" >"$cache/lock"
+    flock --shared 8
+    # Another run can take the lock while it changes from exclusive to shared.
+    is_held_by_this_checkout || lock_cache
+  fi
 }
 
 # For the folders that gain files with every new dependency or toolchain; all others are replaced when a version changes.
