@@ -1,13 +1,14 @@
 //! Builds responses that may be large or may wait for the disk: on the blocking pool, once their
 //! memory is reserved.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use ::bytes::{Bytes, BytesMut};
 use futures::future::OptionFuture;
 use prost::Message;
 use prost::encoding::{bytes, message};
+use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tonic::Status;
@@ -20,6 +21,7 @@ use super::framing::frame;
 use super::framing::outbound::Outbound;
 use crate::backend::Backend;
 use crate::{errors, header};
+use etcd_base::memory::shares;
 use etcd_base::tasks::FairShare;
 use etcd_base::types::range::KeyRange;
 use etcd_net::transport::{Account, Purpose, Reservation};
@@ -44,6 +46,12 @@ const KEY_BYTES: u64 = 256;
 const KEYS_ONLY_BYTES: u64 = 96;
 /// The smallest size for which a read on the blocking pool reserves memory.
 const MIN_BYTES: usize = 128 << 10;
+
+/// Limits the reads on the blocking pool whose reservation may be smaller than one record. A read
+/// learns the size of a record only by loading it, and the pool has hundreds of threads. The limit
+/// also leaves threads for other jobs, such as the measurement of the memory.
+static SMALL_READS: LazyLock<Semaphore> =
+    LazyLock::new(|| Semaphore::new(shares().unreserved_records / SMALL_BYTES));
 
 /// The factor by which a response's memory reservation grows after it proved too small.
 const STEP: usize = 4;
@@ -178,9 +186,13 @@ pub(super) async fn run_within_budget<T: Send + 'static>(
 ) -> Result<(T, Reservation), Status> {
     let reserved = account.reserve(Purpose::response(bytes), bytes).await;
     let job = OptionFuture::from(connection.map(FairShare::job)).await;
-    let done = spawn_blocking(move || match job {
-        Some(job) => (job.run(|| work(&reserved)), reserved),
-        None => (work(&reserved), reserved),
+    let permit = OptionFuture::from((bytes < SMALL_BYTES).then(|| SMALL_READS.acquire())).await;
+    let done = spawn_blocking(move || {
+        let _permit = permit;
+        match job {
+            Some(job) => (job.run(|| work(&reserved)), reserved),
+            None => (work(&reserved), reserved),
+        }
     });
     done.await.map_err(|error| errors::internal(&error))
 }

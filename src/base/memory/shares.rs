@@ -32,6 +32,8 @@ pub struct Shares {
     pub watch_fragments: usize,
     /// Writes that wait for their outcome.
     pub proposals: usize,
+    /// Records that reads have loaded beyond their reservations. They come from the margin of the limit.
+    pub unreserved_records: usize,
     pub value_cache: usize,
     /// One memtable.
     pub memtable: u64,
@@ -67,6 +69,7 @@ impl Shares {
             queued_events: share(1, 256),
             watch_fragments: share(2, 512),
             proposals: share(2, 256),
+            unreserved_records: share(8, 512),
             value_cache: 8 * part,
             memtable: share(1, 32) as u64,
             staged: share(1, 16) as u64,

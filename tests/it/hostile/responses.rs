@@ -111,6 +111,9 @@ async fn large_values_got_one_by_one_and_never_read_leave_room_for_others() {
         neighbour.served(50).await;
         let mut other = Connection::open(&server, 4 << 20).await;
         assert_eq!(other.call_to_end(RANGE, get.clone()).await.0, 0);
+        // Each thread that reads can hold a value of 1 MiB, if the machine is busy at that moment.
+        let threads = std::fs::read_dir(format!("/proc/{}/task", server.process.pid())).unwrap();
+        assert!(threads.count() < 200, "the reads have more threads than the memory has room for");
     }
     assert_within(&server, 256);
     neighbour.leave().await;
