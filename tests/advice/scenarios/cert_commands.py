@@ -50,7 +50,7 @@ def mistaken_revocations(cluster: Cluster) -> None:
     cluster.follow(db1, cluster.command_in(printed, "cert-revoke", "etcd cert revoke"))
     db1.fails(f"{renew} --force", "revoked")
 
-    refusal = db1.fails(f"etcd cert revoke {cluster.setup.client_files[1]} {pki}")
+    refusal = db1.fails(f"etcd cert revoke {cluster.setup.client_files[1]} --yes {pki}")
     cluster.follow(db1, cluster.command_in(refusal, "cert-renew-now", "etcd cert renew"))
     cluster.follow(db1, cluster.command_in(refusal, "cert-revoke", "etcd cert revoke"))
     cluster.load_certificate()
