@@ -130,8 +130,13 @@ def full(cluster):
     cluster.client().put("doomed")
     for volume in volumes:
         with (volume / "filler").open("w") as filler:
-            os.posix_fallocate(filler.fileno(), 0, shutil.disk_usage(volume).free - (35 << 20))
-    eventually("one pod is ready", lambda: sum(map(is_ready, cluster.pods().values())) == 1)
+            os.posix_fallocate(filler.fileno(), 0, shutil.disk_usage(volume).free - (20 << 20))
+
+    def is_allowance_used():
+        is_one_ready = sum(map(is_ready, cluster.pods().values())) == 1
+        return is_refused(lambda: cluster.connect(cluster.address).put("large", "x" * 500_000)) and is_one_ready
+
+    eventually("one pod is ready, and refuses writes", is_allowance_used)
     # The last pod would be taken for unready a few probes after the others.
     for _ in range(10):
         check("patch pvc data-etcd-0" in cluster.doctor(), "doctor does not say how to enlarge a volume")
