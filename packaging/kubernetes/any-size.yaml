@@ -157,7 +157,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: etcd, etcd-rs/cluster: etcd}
       containers:
         - name: etcd
-          image: etcd:3.7.5_1.0.1
+          image: etcd:3.7.5_1.0.2
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
@@ -268,7 +268,7 @@ subjects:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: etcd-label-483c8d13
+  name: etcd-label-5064f177
   labels:
     app.kubernetes.io/instance: etcd
     app.kubernetes.io/name: etcd-label
@@ -302,7 +302,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: label
-          image: etcd:3.7.5_1.0.1
+          image: etcd:3.7.5_1.0.2
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
