@@ -120,13 +120,12 @@ impl Cluster {
         for member in &running {
             comes_true("a member to catch up", async || self.has(*member, newest).await).await;
         }
-        let mut hashes = Vec::new();
-        for member in &running {
-            // A learner does not serve `HashKV`.
-            if !self.status(*member).await.is_learner {
-                hashes.push((*member, self.hash(*member, newest).await));
-            }
-        }
+        // A hash covers what the last compaction left, and a compaction has no revision to wait for.
+        let hashes = comes_true("all members to apply the same compaction", async || {
+            let hashes = self.hashes(&running, newest).await;
+            hashes.iter().all(|(_, hash)| hash.compacted == hashes[0].1.compacted).then_some(hashes)
+        })
+        .await;
         let first = hashes[0].1;
         assert!(hashes.iter().all(|(_, hash)| *hash == first), "members differ: {hashes:?}");
         first
@@ -150,6 +149,17 @@ impl Cluster {
     async fn has(&self, member: usize, revision: i64) -> Option<()> {
         let own = local(&self.members[member].client, one("x")).await.header?.revision;
         (own >= revision).then_some(())
+    }
+
+    /// The hashes of the voters among these members. A learner does not serve `HashKV`.
+    async fn hashes(&self, members: &[usize], revision: i64) -> Vec<(usize, Hash)> {
+        let mut hashes = Vec::new();
+        for member in members {
+            if !self.status(*member).await.is_learner {
+                hashes.push((*member, self.hash(*member, revision).await));
+            }
+        }
+        hashes
     }
 
     /// A member's `HashKV` at a revision.
