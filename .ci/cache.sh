@@ -41,6 +41,8 @@ lock_cache() {
   if ! flock --nonblock 8; then
     if flock --shared --nonblock 8 && is_held_by_this_checkout; then return; fi
     say "waiting for another run that uses $cache"
+    # A run of this checkout that has just begun is about to share the cache.
+    if flock --shared 8 && is_held_by_this_checkout; then return; fi
     flock 8
   fi
   empty_if_over 4 "$PACKAGING_CACHE"
