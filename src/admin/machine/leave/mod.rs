@@ -108,7 +108,9 @@ fn client_urls(config: &Config, voters: Option<&Voters>, leaving: &str) -> Vec<S
     let up = voters.into_iter().flat_map(|voters| voters.up());
     let staying: Vec<_> = up.filter(|member| member.name != leaving).collect();
     if staying.is_empty() || staying.iter().any(|member| member.name == config.member.name) {
-        return config.member.advertise_client_urls.iter().map(ToString::to_string).collect();
+        // During a transition the member advertises its plaintext URLs, where no certificate logs in.
+        let own = config.as_configured().member.advertise_client_urls;
+        return own.iter().map(ToString::to_string).collect();
     }
     staying.into_iter().flat_map(|member| member.client_urls.clone()).collect()
 }
