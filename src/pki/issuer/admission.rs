@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use super::members::{check_reachable, find};
 use super::records::{Record, Role};
 use crate::certs::{CertificateInfo, Purpose, ServerNames, is_reserved};
+use etcd_base::types::shell::shell_word;
 use etcd_base::types::url::Url;
 use etcd_proto::enrol::Applicant;
 use etcd_proto::etcdserverpb::Member;
@@ -55,6 +56,30 @@ impl Admission<'_> {
         self.members
             .iter()
             .filter(|member| self.token.role == Role::Member && member.name == self.token.name)
+    }
+
+    /// Refuses a member without the old ways. It would lock out the old clients, could not talk to the
+    /// members that still present their old certificates, and would keep the transition from ending.
+    pub(super) fn check_transition(&self) -> Result<(), String> {
+        let takes_part =
+            |it: &Applicant| !it.registers && it.has_old_ways.unwrap_or(it.member_id != 0);
+        if self.applicant.is_none_or(takes_part) {
+            return Ok(());
+        }
+        const UNFINISHED: &str = "the cluster's transition to mutual TLS is unfinished";
+        if !self.members.is_empty() && self.namesakes().next().is_none() {
+            return Err(format!(
+                "no new member can join while {UNFINISHED}; see `etcd cert transition status` on a member"
+            ));
+        }
+        Err(format!(
+            "{UNFINISHED}, and this command has taken no member over. If the member {name:?} still has \
+             its data, start it with its old unit or command line, and run `etcd join TOKEN` on its \
+             machine. Otherwise run `etcd leave {word}` and then `etcd cert transition finish` on a \
+             member with the CA keys, and join with a new token",
+            name = self.token.name,
+            word = shell_word(&self.token.name)
+        ))
     }
 
     /// The ID of the listed member that the token is for. Fails if the cluster would not add the machine.
@@ -183,6 +208,36 @@ mod tests {
             peer_ur_ls: urls(host),
             client_ur_ls: urls(host),
             ..Member::default()
+        }
+    }
+
+    #[test]
+    fn a_transition_admits_only_members_with_the_old_ways() {
+        let token = Record { name: "db2".to_owned(), ..some_record(Role::Member) };
+        let check = |members: &[Member], member_id, registers, has_old_ways| {
+            let applicant =
+                Applicant { member_id, registers, has_old_ways, ..Applicant::default() };
+            let admission = Admission {
+                token: &token,
+                applicant: Some(&applicant),
+                source: None,
+                members,
+                names: &ServerNames::default(),
+                resolve: |_| Vec::new(),
+            };
+            admission.check_transition()
+        };
+        let members = [member(1, "db1", "10.0.0.1"), member(2, "db2", "10.0.0.2")];
+        // No data, the member's data, and that of another cluster.
+        for id in [0, 2, 9] {
+            for listed in [&members[..], &[]] {
+                assert_eq!(check(listed, id, false, Some(true)), Ok(()));
+                let refusal = check(listed, id, false, Some(false)).unwrap_err();
+                assert!(refusal.contains("`etcd leave db2`"), "{refusal}");
+                assert_eq!(check(listed, id, false, None).is_ok(), id != 0);
+            }
+            let refusal = check(&members[..1], id, true, Some(true)).unwrap_err();
+            assert!(refusal.starts_with("no new member can join"), "{refusal}");
         }
     }
 

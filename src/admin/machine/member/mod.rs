@@ -233,6 +233,9 @@ impl<'a> Member<'a> {
             registers: !may_replace && (store.is_none() || force),
             replaces: may_replace,
             lacks_master_key: self.lacks_master_key()?,
+            has_old_ways: Some(
+                matches!(root, Root::Same | Root::Missing) && self.present.is_in_transition(),
+            ),
         };
         let keys = NewKeys { force, key_type: self.args.key_type()? };
         let enrolment = Enrolment::request(

@@ -270,6 +270,7 @@ impl Takeover<'_> {
             peer_urls: texts(&member.initial_advertise_peer_urls),
             client_urls: texts(&member.advertise_client_urls),
             member_id: self.old.identity.member.0,
+            has_old_ways: Some(true),
             ..Applicant::default()
         };
         let mut hosts = Vec::new();

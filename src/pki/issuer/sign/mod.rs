@@ -23,8 +23,8 @@ use etcd_base::types::hex::hex;
 use etcd_base::types::url::Url;
 use etcd_net::transport::signed_by;
 use etcd_proto::enrol::{
-    Applicant, CaFile, Credential, EnrolAnswer, EnrolRequest, FollowAnswer, FollowRequest,
-    RenewAnswer, RenewRequest, Revocations, Trust,
+    CaFile, Credential, EnrolAnswer, EnrolRequest, FollowAnswer, FollowRequest, RenewAnswer,
+    RenewRequest, Revocations, Trust,
 };
 use etcd_proto::etcdserverpb::Member;
 
@@ -32,9 +32,6 @@ const MAX_REPORTED_CERTIFICATES: usize = 4;
 /// How long after its expiry a token that was redeemed in time can still register its member, which
 /// may have to wait for others to join.
 const REGISTRATION_GRACE_SECONDS: u64 = 3600;
-/// A machine without the old certificates could not talk to the members that still present theirs.
-const IN_TRANSITION: &str = "this machine has no member to take over, and no new member can join while \
-     the cluster's transition to mutual TLS is unfinished; see `etcd cert transition status` on a member";
 
 #[derive(Debug)]
 pub(super) enum Refusal {
@@ -102,10 +99,6 @@ impl CsrSigner {
         }
         record.check_source(from).map_err(Refusal::Denied)?;
         let wanted = wanted(request, &record)?;
-        let is_new = |it: &Applicant| it.registers || it.member_id == 0;
-        if request.applicant.as_ref().is_some_and(is_new) && pki.is_in_transition()? {
-            return Err(Refusal::Request(IN_TRANSITION.to_owned()));
-        }
         for (_, request) in &wanted {
             if pki.has_revoked(request.public())? {
                 let hint = "repeat the command with --force, which creates a new key";
@@ -133,6 +126,9 @@ impl CsrSigner {
                 (host, 0).to_socket_addrs().into_iter().flatten().map(|it| it.ip()).collect()
             },
         };
+        if pki.is_in_transition()? {
+            admission.check_transition().map_err(Refusal::Request)?;
+        }
         let listed = admission.listed_member().map_err(Refusal::Request)?;
         let redeemer = redeemer(&pki, request, &record.name, number, &wanted)?;
         let marks = &redeemer.marks;
