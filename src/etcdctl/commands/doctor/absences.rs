@@ -9,7 +9,7 @@ use super::quorum::{Presence, Tolerance, host, presence};
 use super::report::Report;
 use super::survey::{Probe, Survey, name_of};
 use etcd_admin::checklist::{Finding, Severity};
-use etcd_installation::{Advice, ClientTask};
+use etcd_installation::{Advice, ClientTask, Installation};
 use etcd_proto::etcdserverpb::Member;
 
 /// `needs_repair` says that other findings have the steps for this machine's member.
@@ -94,8 +94,18 @@ fn with_return(survey: &Survey, finding: Finding, member: &Member, has_quorum: b
         return if has_quorum { finding.remedy(text, pods.replace(&pod)) } else { finding };
     }
     let on = survey.installation_of(member);
+    let machine = machine(survey, member);
+    let finding = if survey.is_in_transition() && !survey.is_own(member) {
+        finding
+            .advice(
+                "If the member has not been taken over, start it with its old unit or command line. \
+                 The package's unit may not know its data, and would then bootstrap an empty cluster.",
+            )
+            .advise(format!("Otherwise, on {machine}:"), &Advice::Restart, &on)
+    } else {
+        finding.advise(format!("On {machine}:"), &Advice::Restart, &on)
+    };
     let finding = finding
-        .advise(format!("On {}:", machine(survey, member)), &Advice::Restart, &on)
         .advice("If the member stays down, read its log, or run `etcdctl doctor` on its machine.");
     if !has_quorum {
         return finding;
@@ -122,6 +132,14 @@ fn with_return(survey: &Survey, finding: Finding, member: &Member, has_quorum: b
         return finding.advice(
             "If the machine is lost, run `etcd rejoin` on a new machine that has the same \
              settings.",
+        );
+    }
+    if survey.is_in_transition() {
+        return finding.advise(
+            "If the machine is lost, no other can replace it before the transition to mutual TLS has \
+             ended. To see the steps, run on a member that has been taken over:",
+            &Advice::ShowTransition,
+            &Installation::unknown(),
         );
     }
     let finding = with_token(survey, finding, "If the machine is lost", &member.name, &on);

@@ -306,7 +306,11 @@ fn advise(
     Some(match (&start.membership, awaited) {
         (Membership::New, _) => finding
             .evidence(["the service has never been started".to_owned()])
-            .advise("Start it:", &Advice::Start, on),
+            .advice(
+                "If a shell or another unit has run a member on this machine, start that member as \
+                 before. The service does not know its data, and would bootstrap an empty cluster.",
+            )
+            .advise("To bootstrap a new cluster on this machine:", &Advice::Start, on),
         (Membership::Repairable { plan, cause }, _) => {
             let finding = finding.evidence([format!("if you run `etcd rejoin`: {plan}")]);
             if *cause == Some(Cause::OtherHistory) {

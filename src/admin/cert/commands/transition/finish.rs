@@ -82,9 +82,8 @@ fn check_ready(local: &Local, overview: &Overview) -> Result<(), CommandError> {
             }
             Err(why) => {
                 return Some(format!(
-                    "{name} does not respond ({why}); start it or take it over, or remove it with \
-                     `etcdctl member remove {:x}`",
-                    member.id
+                    "{name} does not respond ({why}); {}. See also `etcd cert transition status`",
+                    member.how_to_return()
                 ));
             }
         };

@@ -11,6 +11,7 @@ use crate::machine::takeover::old_member::parse;
 use crate::machine::takeover::token_command;
 use crate::machine::voters::Voters;
 use etcd_base::types::clock::unix_time;
+use etcd_base::types::shell::shell_word;
 use etcd_base::types::transition::{OldClient, Progress, Transition};
 use etcd_base::types::url::Url;
 use etcd_cluster::startup::{peer_credentials, progress_at};
@@ -29,6 +30,16 @@ pub(crate) struct MemberProgress {
 impl MemberProgress {
     pub(super) fn reported(&self) -> Option<&Progress> {
         self.progress.as_ref().ok()?.as_ref()
+    }
+
+    /// What to do about a member that does not respond.
+    pub(super) fn how_to_return(&self) -> String {
+        format!(
+            "if {name} has stopped, start it with the unit or the command line that last ran it; if it \
+             is lost, run `etcd leave {word}` on a member with the CA keys",
+            name = self.name,
+            word = shell_word(&self.name)
+        )
     }
 
     pub(super) fn state(&self, has_closed: bool) -> String {
@@ -102,14 +113,19 @@ impl Overview {
     /// What the operator does next in an open transition.
     pub(crate) fn next_steps(&self) -> Vec<String> {
         let join = CertTask::Join { token: "TOKEN" }.without_dir();
-        let waiting = self.members.iter().filter(|it| it.reported().is_none());
-        let mut steps = Vec::from_iter(waiting.map(|it| {
-            format!(
-                "take {} over: run `{}` on a member with the CA keys, and `{join}` on {0}",
-                it.name,
-                token_command(&it.name)
-            )
-        }));
+        let mut steps = Vec::new();
+        for member in self.members.iter().filter(|it| it.reported().is_none()) {
+            let name = &member.name;
+            let mut take = format!("take {name} over");
+            if member.progress.is_err() {
+                steps.push(member.how_to_return());
+                take.push_str(", unless that is done");
+            }
+            let create = token_command(name);
+            steps.push(format!(
+                "{take}: run `{create}` on a member with the CA keys, and `{join}` on {name}"
+            ));
+        }
         let create = CertTask::CreateClientToken { name: "NAME" }.without_dir();
         steps.push(format!("give each application a certificate: `{create}` on a member with the CA keys, and `{join}` on its machine"));
         steps.push("then require mutual TLS: etcd cert transition finish".to_owned());
