@@ -18,6 +18,7 @@ from transition import (
     secure_own_ca,
     secure_plaintext,
     secure_twice,
+    secure_with_a_lost_member,
     secure_without_key,
 )
 from trust import trust_new_cluster, trust_upgraded_cluster
@@ -44,6 +45,7 @@ STORIES = {
     "secure_without_key": secure_without_key,
     "secure_other_setups": secure_other_setups,
     "secure_twice": secure_twice,
+    "secure_lost_member": secure_with_a_lost_member,
     "secure_expired": secure_after_expiry,
 }
 

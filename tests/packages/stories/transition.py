@@ -222,8 +222,24 @@ def refuses_mistakes(lab: Lab) -> None:
     db2.fails(f"etcd join {db1.token('--role member --name db2')}", "db3 is down")
     for host in (db2, db3):
         host.finds_nothing("/etc/etcd/pki /etc/etcd/pki-issuer -type f")
+    keeps_a_stopped_member_from_starting_empty(lab)
     start_by_hand(db3, "etcd")
     lab.wait_until_whole()
+
+
+def advises_first(host: Machine, finding: str, words: str) -> None:
+    remedies = findings(host).get(finding, {}).get("remedies", [])
+    require(remedies and words in json.dumps(remedies[0]), f"for {finding}, doctor on {host.name} advises {remedies}")
+
+
+def keeps_a_stopped_member_from_starting_empty(lab: Lab) -> None:
+    """Nothing on db3 knows where the member that a shell has started keeps its data."""
+    db1, _, db3 = lab.three()
+    for command in ("status", "finish"):
+        db1.fails(f"etcd cert transition {command}", "if db3 has stopped, start it with the unit or the command line")
+    eventually(advises_first, db1, "member-down", "start it with its old unit or command line")
+    advises_first(db3, "service", "start that member as before")
+    db3.fails(f"etcd join {db1.token('--role member --name db3')}", "start it with its old unit or command line")
 
 
 @chapter
@@ -539,6 +555,53 @@ def secure_twice(lab: Lab) -> None:
     joins_twice_and_at_once(lab)
     ends_without_a_restart(lab, None, "in plaintext")
     lab[1].run("etcd leave db2 --dry-run")
+
+
+@chapter
+def replaces_no_member_before_the_end(lab: Lab) -> None:
+    """db3 has lost its member, and its service has bootstrapped another cluster."""
+    db1, db2, db3 = lab.three()
+    db3.end("etcd")
+    db3.run("rm -r /opt/etcd/data && systemctl start etcd")
+    lab.hosts[:] = [db1, db2]
+    token = db1.token("--role member --name db3 --can-issue")
+    for command in ("rejoin", "join"):
+        db3.fails(f"etcd {command} {token} --force", "`etcd leave db3` and then `etcd cert transition finish`")
+    advice = json.dumps(findings(db2)["member-down"]["remedies"])
+    require("etcd cert transition status" in advice and "TOKEN" not in advice, f"doctor advises {advice}")
+    db2.fails("etcd cert transition status", "if it is lost, run `etcd leave db3`")
+    db2.run("etcd leave db3")
+    seen = {client["address"] for client in json.loads(db1.run("etcd cert transition status -w json"))["old_clients"]}
+    require(seen == {WIRE}, f"the old clients are {seen}")
+    db1.run("etcd cert transition finish --accept-loss access")
+    db3.run(f"etcd join {db1.token('--role member --name db3 --can-issue')} --force --now")
+
+
+@chapter
+def returns_after_a_power_cut(lab: Lab) -> None:
+    lab.ends_well(*lab.three())
+    for host in lab.three():
+        host.kill()
+    power_on(*lab.three())
+    lab.is_whole_again()
+    for host in lab.three():
+        eventually(host.run, "etcdctl doctor")
+        found = findings(host)
+        require("clients-refused" not in found, f"doctor on {host.name} finds {found.get('clients-refused')}")
+
+
+def secure_with_a_lost_member(lab: Lab) -> None:
+    plaintext_cluster_of_three_kinds(lab)
+    db1, db2, _ = lab.three()
+    db1.run("etcd init")
+    join(lab, db2)
+    db2.run("systemctl stop etcd && rm -r /root/etcd-data/member")
+    db2.run(f"etcd rejoin {db1.token('--role member --name db2 --can-issue')}")
+    lab.wait_until_whole()
+    replaces_no_member_before_the_end(lab)
+    enrol_writer(lab)
+    is_closed(lab, None)
+    returns_after_a_power_cut(lab)
 
 
 def secure_other_setups(lab: Lab) -> None:
