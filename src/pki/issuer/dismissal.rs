@@ -13,6 +13,8 @@ pub(super) struct Plan {
     pub(super) target: Target,
     exposure: String,
     is_repeated: bool,
+    /// Whether this is a member of a transition that has no certificates, as far as the records go.
+    awaits_takeover: bool,
 }
 
 /// The inner error says why the machine cannot be dismissed while `staying` are members.
@@ -45,6 +47,8 @@ pub(super) fn plan(
             )));
         }
     };
+    let awaits_takeover =
+        recorded.is_none() && !holdings.has_lost_records() && pki.is_in_transition()?;
     let has_keys = recorded.is_some() && exposure.is_some();
     let holder = recorded.unwrap_or_else(|| Holder::named(name));
     if let Some(member) = holdings.dependent(&holder, staying) {
@@ -64,7 +68,7 @@ pub(super) fn plan(
     };
     let is_repeated = pki.revoked_names()?.iter().any(is_same)
         || id.is_some_and(|id| holdings.is_successor(name, id));
-    Ok(Ok(Plan { target, exposure: exposure.unwrap_or_default(), is_repeated }))
+    Ok(Ok(Plan { target, exposure: exposure.unwrap_or_default(), is_repeated, awaits_takeover }))
 }
 
 /// Why the machine `name` cannot leave while `member` stays.
@@ -92,7 +96,12 @@ pub async fn dismiss(
     members.retain(|member| !dry_run || member.id != id);
     let staying = members.clone();
     let planned = locked(layout, move |pki| plan(pki, &dismissed, &staying)).await?;
-    let Plan { target, exposure, is_repeated } = planned.map_err(IssuerError::Refused)?;
+    let Plan { target, mut exposure, is_repeated, awaits_takeover } =
+        planned.map_err(IssuerError::Refused)?;
+    // An issuer that has not responded may have taken the member over.
+    if awaits_takeover && issuers.warnings().is_empty() {
+        exposure.clear();
+    }
     let target = match &successor {
         Some(member) => locked(layout, Holdings::read).await?.predecessors(member, &members),
         None => (!dry_run).then_some(target),

@@ -574,6 +574,7 @@ def replaces_no_member_before_the_end(lab: Lab) -> None:
     seen = {client["address"] for client in json.loads(db1.run("etcd cert transition status -w json"))["old_clients"]}
     require(seen == {WIRE}, f"the old clients are {seen}")
     db1.run("etcd cert transition finish --accept-loss access")
+    db3.run(f"etcd config set {OWN_SETTING}=200")
     db3.run(f"etcd join {db1.token('--role member --name db3 --can-issue')} --force --now")
 
 
