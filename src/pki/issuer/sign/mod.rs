@@ -51,6 +51,21 @@ impl From<CertError> for Refusal {
     }
 }
 
+/// Refuses a token whose new machine would rank above one that has joined with a later token. That
+/// rank could lie beyond a revocation of the name that this issuer has missed.
+fn check_not_overtaken(pki: &Pki, token: &Record, number: u64) -> Result<(), Refusal> {
+    // Each earlier use of the token has taken one number.
+    let highest = number.saturating_add(token.keys.len() as u64);
+    if pki.next_number(&[token.scope()], Some(number))? <= highest {
+        return Ok(());
+    }
+    Err(Refusal::Denied(format!(
+        "another machine has joined as {:?} since the token was created; create a new token with \
+         `etcd cert token create`",
+        token.name
+    )))
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct CsrSigner {
     pub(super) layout: Layout,
@@ -131,6 +146,9 @@ impl CsrSigner {
         }
         let listed = admission.listed_member().map_err(Refusal::Request)?;
         let redeemer = redeemer(&pki, request, &record.name, number, &wanted)?;
+        if let Some(number) = number.filter(|_| redeemer.is_new_machine) {
+            check_not_overtaken(&pki, &record, number)?;
+        }
         let marks = &redeemer.marks;
         let mut leaves = Vec::new();
         for (purpose, csr) in &wanted {

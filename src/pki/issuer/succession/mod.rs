@@ -24,6 +24,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Redeemer {
     /// The SANs that say which machine holds the new certificates.
     pub(super) marks: Vec<String>,
+    /// Whether the machine has got a new ID, above all that is known of its name.
+    pub(super) is_new_machine: bool,
     /// What the same machine has deleted by `etcd cert transition abort`.
     abandoned: Option<Target>,
 }
@@ -59,7 +61,7 @@ pub(super) fn redeemer(
                 .collect(),
             _ => Vec::new(),
         };
-        return Ok(Redeemer { marks, abandoned: None });
+        return Ok(Redeemer { marks, ..Redeemer::default() });
     }
     // A repeated request has the key of a certificate that the machine may not have received.
     let mut repeated = pki.issued()?;
@@ -83,11 +85,14 @@ pub(super) fn redeemer(
         peer.scopes().iter().any(|(scope, it)| *it < scope.cutoff(&revoked))
     };
     let replacements = pki.revoked_names()?;
-    let machine = match own.iter().filter(|peer| !is_cut_off(peer)).map(MachineId::of).max() {
-        Some(known) if !replacements.iter().any(|it| it.replaces(name, known)) => known,
-        _ => Some(pki.machine_id_from(name, number)?),
+    let known = own.iter().filter(|peer| !is_cut_off(peer)).map(MachineId::of).max();
+    let known = known.filter(|known| !replacements.iter().any(|it| it.replaces(name, *known)));
+    let machine = match known {
+        Some(known) => known,
+        None => Some(pki.machine_id_from(name, number)?),
     };
-    Ok(Redeemer { marks: Vec::from_iter(machine.map(MachineId::mark)), abandoned })
+    let marks = Vec::from_iter(machine.map(MachineId::mark));
+    Ok(Redeemer { marks, is_new_machine: known.is_none(), abandoned })
 }
 
 /// The peer certificate whose key has signed for `csr`. It may have expired.

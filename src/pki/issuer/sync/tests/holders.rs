@@ -103,6 +103,23 @@ fn a_token_gives_nothing_after_a_revocation_that_its_issuer_has_missed() {
 }
 
 #[test]
+fn a_later_machine_does_not_lift_a_token_over_a_revocation_that_its_issuer_has_missed() {
+    let mut world = World::new();
+    world.grant(1, "db", Role::Member);
+    let revoked = world.grants.len() - 1;
+    world.revoke_name(0, "db", Role::Member);
+    let later = world.enrol(0, "db", Role::Member);
+    let renewed = world.renewed(later, 1);
+    world.join(revoked);
+    assert_eq!(world.held.len(), renewed + 1);
+
+    // The new token that the refusal advises works, for each of its uses.
+    let first = world.enrol(1, "db", Role::Member);
+    world.join(world.grants.len() - 1);
+    assert_eq!([first, first + 1].map(|held| world.opens_at(0, held)), [true, true]);
+}
+
+#[test]
 fn an_earlier_issuer_that_hears_late_of_a_revocation_learns_what_was_enrolled_since() {
     let mut world = World::new();
     world.enrol(0, "app", Role::Client);
