@@ -135,7 +135,12 @@ impl Voters {
             1 => "is",
             _ => "are",
         };
-        let start = Advice::Restart.instruction(&on.for_other_machines());
+        // The package's unit does not know the data of a member that has not been taken over.
+        let start = if on.load().is_ok_and(|own| own.config.is_in_transition()) {
+            "restart etcd with the unit or the command line that last ran it".to_owned()
+        } else {
+            Advice::Restart.instruction(&on.for_other_machines())
+        };
         let down = names(self.down());
         Some(format!("{down} {verb} down: first {start} there, or see `etcdctl doctor`"))
     }

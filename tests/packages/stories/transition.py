@@ -240,6 +240,10 @@ def keeps_a_stopped_member_from_starting_empty(lab: Lab) -> None:
     eventually(advises_first, db1, "member-down", "start it with its old unit or command line")
     advises_first(db3, "service", "start that member as before")
     db3.fails(f"etcd join {db1.token('--role member --name db3')}", "start it with its old unit or command line")
+    db3.fails(f"etcd join {db1.token('--role member --name db2')}", 'this token is for "db2". Only if "db2" has lost')
+    advice = json.dumps(findings(db3)["join-unfinished"]["remedies"])
+    require("first start that member with its old unit" in advice, f"doctor advises {advice}")
+    db1.fails("etcd leave db2 --dry-run", "db3 is down: first restart etcd with the unit or the command line")
 
 
 @chapter

@@ -210,6 +210,10 @@ fn unfinished_join(key: &Path, has_data: bool, on: &Installation) -> Finding {
             on,
         )
         .advice(
+            "If the join was to take over a member that has stopped, first start that member with \
+             its old unit or command line.",
+        )
+        .advice(
             "If you no longer want this machine to join, delete the join's temporary \
              files: the file shown above, and the other files with the same suffix.",
         )
