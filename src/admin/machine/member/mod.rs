@@ -31,7 +31,7 @@ use crate::machine::waiting::DEFAULT_TIMEOUT;
 use crate::report::Report;
 use certificates::request_admin;
 use etcd_base::types::url::{Scheme, Url};
-use etcd_cluster::startup::{self, stored_identity};
+use etcd_cluster::startup::{self, Identity, stored_identity};
 use etcd_command::guard::{DRY_RUN, Harm, Plan};
 use etcd_config::{Config, MemberFile};
 use etcd_pki::certs::{Action, Side, Step, remove_file};
@@ -223,20 +223,8 @@ impl<'a> Member<'a> {
             return Ok(preview);
         }
         let hosts = self.requested_hosts(&token)?;
-        let wanted = self.wanted()?.member;
-        let texts = |urls: &[Url]| urls.iter().map(ToString::to_string).collect::<Vec<_>>();
-        let own_urls = texts(&wanted.initial_advertise_peer_urls);
-        let applicant = Applicant {
-            peer_urls: own_urls.clone(),
-            client_urls: texts(&wanted.advertise_client_urls),
-            member_id: store.map_or(0, |store| store.member.0),
-            registers: !may_replace && (store.is_none() || force),
-            replaces: may_replace,
-            lacks_master_key: self.lacks_master_key()?,
-            has_old_ways: Some(
-                matches!(root, Root::Same | Root::Missing) && self.present.is_in_transition(),
-            ),
-        };
+        let applicant = self.applicant(store, root, may_replace)?;
+        let own_urls = applicant.peer_urls.clone();
         let keys = NewKeys { force, key_type: self.args.key_type()? };
         let enrolment = Enrolment::request(
             &token,
@@ -306,6 +294,27 @@ impl<'a> Member<'a> {
         }
         enrolment.finish()?;
         Ok(self.finish())
+    }
+
+    /// What the issuer needs to know of this machine, to refuse it before the token is spent.
+    fn applicant(
+        &self,
+        store: Option<Identity>,
+        root: Root,
+        may_replace: bool,
+    ) -> Result<Applicant, CommandError> {
+        let wanted = self.wanted()?.member;
+        let texts = |urls: &[Url]| urls.iter().map(ToString::to_string).collect();
+        let has_no_other_ca = matches!(root, Root::Same | Root::Missing);
+        Ok(Applicant {
+            peer_urls: texts(&wanted.initial_advertise_peer_urls),
+            client_urls: texts(&wanted.advertise_client_urls),
+            member_id: store.map_or(0, |store| store.member.0),
+            registers: !may_replace && (store.is_none() || self.args.on(&FORCE)),
+            replaces: may_replace,
+            lacks_master_key: self.lacks_master_key()?,
+            has_old_ways: Some(has_no_other_ca && self.present.is_in_transition()),
+        })
     }
 
     /// Refuses the token of another CA or member, before it is spent.

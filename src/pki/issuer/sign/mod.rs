@@ -8,7 +8,7 @@ use super::addresses::{OtherIssuers, texts};
 use super::admission::Admission;
 use super::records::{Membership, Record, Role, Tokens};
 use super::reports::{Report, Reports};
-use super::succession::redeemer;
+use super::succession::{Redeemer, redeemer};
 use super::{
     Holder, Holdings, ISSUER_NAME, MAX_STORED, Target, admin_text, enrolment_text, renewal_text,
     report_text, shared_with,
@@ -53,7 +53,13 @@ impl From<CertError> for Refusal {
 
 /// Refuses a token whose new machine would rank above one that has joined with a later token. That
 /// rank could lie beyond a revocation of the name that this issuer has missed.
-fn check_not_overtaken(pki: &Pki, token: &Record, number: u64) -> Result<(), Refusal> {
+fn check_not_overtaken(
+    pki: &Pki,
+    token: &Record,
+    number: Option<u64>,
+    redeemer: &Redeemer,
+) -> Result<(), Refusal> {
+    let Some(number) = number.filter(|_| redeemer.is_new_machine) else { return Ok(()) };
     // Each earlier use of the token has taken one number.
     let highest = number.saturating_add(token.keys.len() as u64);
     if pki.next_number(&[token.scope()], Some(number))? <= highest {
@@ -146,9 +152,7 @@ impl CsrSigner {
         }
         let listed = admission.listed_member().map_err(Refusal::Request)?;
         let redeemer = redeemer(&pki, request, &record.name, number, &wanted)?;
-        if let Some(number) = number.filter(|_| redeemer.is_new_machine) {
-            check_not_overtaken(&pki, &record, number)?;
-        }
+        check_not_overtaken(&pki, &record, number, &redeemer)?;
         let marks = &redeemer.marks;
         let mut leaves = Vec::new();
         for (purpose, csr) in &wanted {
