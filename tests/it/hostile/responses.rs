@@ -15,7 +15,7 @@ use super::{
 };
 use crate::support::server::Server;
 use crate::support::session::{Session, fill, put_request};
-use crate::support::wait::eventually;
+use crate::support::wait::comes_true;
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const TXN: &str = "/etcdserverpb.KV/Txn";
@@ -138,12 +138,18 @@ async fn a_client_that_reads_nothing_gives_way_only_to_calls_that_wait() {
     let mut session = Session::connect(&server.url()).await;
     session.kv.put(put_request("s", &"v".repeat(60_000))).await.unwrap();
     let get = framed(&RangeRequest { key: "s".into(), ..Default::default() });
-    let mut frozen = Raw::open(&server);
-    (0..4_000).for_each(|number| frozen.call(2 * number + 1, RANGE, &get, true).unwrap());
-    // The server may stop reading these calls before one of them has to wait, so another one does.
-    let held = || server.metric("etcd_rs_client_memory_used_bytes{holder=\"responses\"}");
-    eventually("the frozen client to hold half of the pool", || (held() > 85e6).then_some(()));
-    assert_eq!(shared.call_to_end(RANGE, all).await.0, 0);
+    // The server may stop reading from such a client after 1,024 calls. Their responses leave room
+    // for a range over all keys, and those of two clients do not.
+    let mut frozen = [Raw::open(&server), Raw::open(&server)];
+    for client in &mut frozen {
+        (0..2_000).for_each(|number| client.call(2 * number + 1, RANGE, &get, true).unwrap());
+    }
     let closed = || server.metric(&format!("{CLOSED}{{reason=\"slow_reader\"}}"));
-    eventually("the frozen client's connection to be closed", || (closed() == 1.0).then_some(()));
+    // A range that is admitted ahead of their calls does not have to wait.
+    comes_true("a frozen client's connection to be closed", async || {
+        assert_eq!(shared.call_to_end(RANGE, all.clone()).await.0, 0);
+        (closed() > 0.0).then_some(())
+    })
+    .await;
+    assert!(closed() <= 2.0, "a connection whose client reads was closed");
 }
