@@ -63,16 +63,11 @@ empty_if_over() { # GIGABYTES FOLDER
   rm -rf --one-file-system "$2"
 }
 
-clean_own_crates() { # ARGUMENT-OF-CARGO...
-  local packages
-  mapfile -t packages < <(sed -n 's/^\(etcd[a-z-]*\) = { path = .*/--package=\1/p' Cargo.toml)
-  cargo clean --locked --quiet --package=etcd "${packages[@]}" "$@"
-}
-
 # Cargo keeps the builds of each version and of each set of dependencies side by side.
 remove_own_builds() {
-  local profile
-  for profile in dev bench; do clean_own_crates --profile "$profile"; done
+  local packages profile
+  mapfile -t packages < <(sed -n 's/^\(etcd[a-z-]*\) = { path = .*/--package=\1/p' Cargo.toml)
+  for profile in dev bench; do cargo clean --locked --quiet --package=etcd "${packages[@]}" --profile "$profile"; done
 }
 
 remove_test_files() {
