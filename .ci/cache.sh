@@ -5,6 +5,8 @@ cache=$(realpath -m "${ETCD_CI_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/etcd-ci}")
 # shellcheck disable=SC2034 # for the scripts that source this one
 tools=$cache/tools
 export PACKAGING_CACHE=$cache/packaging
+# As in tests/get-reference-etcd. Go's cache shares a compiled package only between builds with equal settings.
+export CGO_ENABLED=0
 
 # Debian's packages and Python's environments work only on the system that they were fetched for.
 system_release() {
