@@ -170,7 +170,9 @@ impl World {
 
 #[test]
 fn a_report_promises_no_more_than_is_true_and_raises_no_false_alarm() {
-    for seed in 0..4000 {
+    // `.ci/run seeds` sets more.
+    let seeds = std::env::var("DOCTOR_WORLDS").map_or(500, |text| text.parse().unwrap());
+    for seed in 0..seeds {
         let world = World::random(&mut Rng::with_seed(seed));
         let report = judge(&Facts { survey: world.survey(), ..Facts::default() });
         let text = report.text();
