@@ -26,7 +26,7 @@ note_shipped() { # FOLDER
 record() { # STEP EXIT-CODE COMMIT LOG
   local programs
   case $1 in
-  test | processes | searches | compat* | faults | fleet | upgrade | lives | seeds | repeats | hardened | imports)
+  test | processes | searches | compat* | faults | long | fleet | upgrade | lives | seeds | repeats | hardened | imports)
     programs="debug${ETCD_SUBJECT_DIR:+ and those of ETCD_SUBJECT_DIR}"
     ;;
   cgroups | e2e | operations | conditions | packages | newcomer | fips) programs="debug" ;;

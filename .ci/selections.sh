@@ -6,6 +6,7 @@ long_faults="archive::production cluster::faults durability::damage durability::
 # Tests that are processes of other tests, which start them.
 children="discovery::name_server _in_this_process"
 long_searches="with_one_accident with_three_accidents short_lives_of_five"
+long_tests=$(grep -v '^#' .ci/long-tests | xargs)
 
 without() { for filter; do printf -- '--skip %s ' "$filter"; done; }
 # The arguments of `cargo test`.
@@ -13,13 +14,14 @@ without() { for filter; do printf -- '--skip %s ' "$filter"; done; }
 declare -A selection=(
   [newcomer]="--"
   [support]="--workspace --lib -- linearizability::"
-  [processes]="--test it --"
+  [processes]="--test it -- $(without $long_tests)"
   [searches]="--lib -- --ignored $(without $children $long_searches)"
-  [comparisons]="--test it -- --ignored $(without $children $long_faults cluster::upgrade agents_of_two_releases cluster::fleet many_joins many_repairs)"
-  [faults]="--test it -- --ignored $long_faults"
+  [comparisons]="--test it -- --ignored $(without $children $long_faults cluster::upgrade agents_of_two_releases cluster::fleet many_joins many_repairs $long_tests)"
+  [faults]="--test it -- --ignored $long_faults $(without $long_tests)"
   [fleet]="--test it -- --ignored cluster::fleet"
   [upgrade]="--test it -- --include-ignored cluster::upgrade"
   [mixed-agents]="--test it -- --ignored agents_of_two_releases"
+  [long]="--test it -- --include-ignored $long_tests"
   [long-searches]="--lib -- --ignored $long_searches"
   [joins]="--test it -- --ignored many_joins many_repairs"
 )
@@ -48,9 +50,21 @@ list_tests() { # ARGUMENT... -- ARGUMENT-OF-LIBTEST...
 # shellcheck disable=SC2086 # the arguments are split into words
 selected_tests() { # SELECTION
   case ${selection[$1]} in
-  *ignored*) list_tests ${selection[$1]} ;;
+  *-ignored*) list_tests ${selection[$1]} ;;
   *) comm -23 <(list_tests ${selection[$1]}) <(list_tests ${selection[$1]} --ignored) ;;
   esac
+}
+
+modules() { sed 's/::[^:]*$//' | sort -u; }
+
+check_long_tests() { # ALL-TESTS
+  local tests long wrong
+  tests=$(sed -n 's/^it //p' <<<"$1")
+  long=$(tr ' ' '\n' <<<"$long_tests" | sort)
+  wrong=$(comm -13 - <(echo "$long") <<<"$tests")
+  [[ -z $wrong ]] || fail ".ci/long-tests names tests that do not exist:"$'\n'"$wrong"
+  wrong=$(comm -23 <(modules <<<"$long") <(comm -23 - <(echo "$long") <<<"$tests" | modules))
+  [[ -z $wrong ]] || fail ".ci/long-tests leaves these modules no test in the default tier:"$'\n'"$wrong"
 }
 
 step_inventory() {
@@ -63,5 +77,6 @@ step_inventory() {
   unselected=$(comm -23 - <(for name in "${!selection[@]}"; do selected_tests "$name"; done | sort -u) <<<"$all" |
     grep -vE "${children// /|}" || true)
   [[ -z $unselected ]] || fail "these tests belong to no step; add them in .ci/selections.sh:"$'\n'"$unselected"
+  check_long_tests "$all"
   evidence "each of $(wc -l <<<"$all") tests belongs to a step"
 }
