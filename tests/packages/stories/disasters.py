@@ -8,7 +8,7 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 
 from hosts import WORK, eventually, power_off, power_on, require
-from lab import IS_WHOLE_LIFE, OUTSIDE, Lab, Machine, block, chapter, copy
+from lab import OUTSIDE, Lab, Machine, block, chapter, copy
 from life import archive_goes_on, five_commands, is_only_member, one_node_with_data, users_on
 from setups import token_in
 
@@ -161,8 +161,7 @@ def lose_all_machines(lab: Lab) -> None:
     for host in lab.machines.values():
         host.crash()
     recover_in_steps(lab)
-    if IS_WHOLE_LIFE:
-        recover_after_early_start(lab)
+    recover_after_early_start(lab)
     db1 = new_host_with(lab, 1, "backup.db", "root.key")
     db1.fails("etcd recover /root/backup.db --yes", "add --root-key")
     require(block("recover-all").read_text().count("\n") == 1, "the manual has not one command")
