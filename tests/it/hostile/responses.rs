@@ -152,4 +152,7 @@ async fn a_client_that_reads_nothing_gives_way_only_to_calls_that_wait() {
     })
     .await;
     assert!(closed() <= 2.0, "a connection whose client reads was closed");
+    for connection in [&mut alone, &mut shared] {
+        assert_eq!(connection.call_to_end(RANGE, get.clone()).await.0, 0);
+    }
 }
