@@ -27,6 +27,7 @@ declare -A commit_of=(
   [0.25.0]=2da0f6237e5341798915ebee5232a4699f15024f
   [1.0.0]=03ad0eaabb28ca9e5379d4fede446f49cc3ce6b9
   [1.0.1]=bf1274eda32e14d554f6e72ba3225f4c68ddd76d
+  [1.0.2]=85051b075e498aa4e3af29a5d1fdcdb7f22a5796
 )
 # shellcheck disable=SC2034 # for the scripts that source this one
 oldest_commit=e857114f54211aee5601ad715657d53d7ab86663
