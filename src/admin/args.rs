@@ -17,14 +17,12 @@ pub(crate) struct Args {
     values: Values,
     /// The command-line words that are not flags of the subcommand, in order.
     pub(crate) rest: Vec<String>,
-    /// See [`Consent::predates_guard`].
-    pub(crate) predates_guard: bool,
 }
 
 impl From<Parsed> for Args {
     fn from(parsed: Parsed) -> Self {
         let rest = parsed.arguments.iter().map(|word| word.to_string_lossy().into_owned());
-        Self { values: parsed.values, rest: rest.collect(), predates_guard: true }
+        Self { values: parsed.values, rest: rest.collect() }
     }
 }
 
@@ -59,13 +57,8 @@ impl Args {
         Ok(is_dry_run.then(|| Report::preview(plan)))
     }
 
-    /// For `etcd init` and `etcd join`, which have always asked for consent.
-    pub(crate) fn guarded(&self) -> Self {
-        Self { predates_guard: false, ..self.clone() }
-    }
-
     pub(crate) fn consent(&self) -> Result<Consent, CommandError> {
-        Ok(Consent { predates_guard: self.predates_guard, ..Consent::of(&self.values)? })
+        Ok(Consent::of(&self.values)?)
     }
 
     pub(crate) fn declares(&self, flag: &Spec) -> bool {

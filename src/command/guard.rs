@@ -56,8 +56,6 @@ pub struct Plan {
     pub changes: Vec<String>,
     /// Each harm has its cause and the safe next step. A harm that cannot be ruled out counts.
     pub harms: Vec<(Harm, String)>,
-    /// The harms of which a script for a release before 0.17.0 only gets a warning.
-    pub tolerated: Vec<Harm>,
 }
 
 /// What the operator has agreed to on the command line.
@@ -66,8 +64,6 @@ pub struct Consent {
     pub dry_run: bool,
     pub yes: bool,
     pub accepted: Vec<Harm>,
-    /// Whether releases before 0.17.0, which asked for no consent, had the command under this name.
-    pub predates_guard: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,7 +94,7 @@ impl Consent {
         let accepted = values.get(&ACCEPT_LOSS).into_iter().map(harm).collect::<Result<_, _>>()?;
         let dry_run = values.get(&DRY_RUN);
         let yes = values.get(&YES);
-        Ok(Self { dry_run, yes, accepted, predates_guard: false })
+        Ok(Self { dry_run, yes, accepted })
     }
 }
 
@@ -109,13 +105,6 @@ impl Plan {
 
     pub fn harm(&mut self, harm: Harm, cause: impl Into<String>) {
         self.harms.push((harm, cause.into()));
-    }
-
-    /// Adds a harm that the command could cause before it had a guard, and that is not seen to cost
-    /// a live cluster its quorum.
-    pub fn tolerable_harm(&mut self, harm: Harm, cause: impl Into<String>) {
-        self.harm(harm, cause);
-        self.tolerated.push(harm);
     }
 
     pub fn text(&self) -> String {
@@ -147,11 +136,8 @@ impl Plan {
     /// A harmless plan needs no consent. A dry run fails where the same call in a script would.
     pub fn decide(&self, consent: &Consent) -> Result<Decision, GuardError> {
         let harms = self.harms.iter().map(|(harm, _)| *harm);
-        let mut open: BTreeSet<Harm> = harms.filter(|it| !consent.accepted.contains(it)).collect();
+        let open: BTreeSet<Harm> = harms.filter(|harm| !consent.accepted.contains(harm)).collect();
         let may_prompt = !consent.dry_run && !consent.yes && stdin().is_terminal();
-        if consent.predates_guard && !consent.yes && !may_prompt {
-            open.retain(|harm| !self.tolerated.contains(harm));
-        }
         if !open.is_empty() && !may_prompt {
             return Err(GuardError::Refused(self.text()));
         }
@@ -188,7 +174,6 @@ mod tests {
             dry_run,
             yes: true,
             accepted: accepted.to_vec(),
-            predates_guard: true,
         };
         let mut plan = Plan::default();
         plan.change("remove db2");
@@ -205,28 +190,11 @@ mod tests {
     fn an_announcement_names_no_flag_for_consent() {
         let mut plan = Plan::default();
         plan.change("replace the certificates");
-        plan.tolerable_harm(Harm::Access, Harm::Access.with_consent("app uses them"));
+        plan.harm(Harm::Access, Harm::Access.with_consent("app uses them"));
         assert!(plan.text().ends_with("--accept-loss=access."), "{}", plan.text());
         assert_eq!(
             plan.announcement(),
             "The command will:\n  - replace the certificates\nLoss of access: app uses them."
         );
-    }
-
-    #[test]
-    fn only_a_script_from_before_the_guard_needs_no_consent_for_a_tolerable_harm() {
-        let script = |predates_guard, yes| Consent {
-            dry_run: true,
-            yes,
-            predates_guard,
-            accepted: Vec::new(),
-        };
-        let mut plan = Plan::default();
-        plan.tolerable_harm(Harm::Data, "db1 has keys");
-        assert!(plan.decide(&script(true, false)).is_ok());
-        assert!(plan.decide(&script(true, true)).is_err());
-        assert!(plan.decide(&script(false, false)).is_err());
-        plan.harm(Harm::Quorum, "db3 is down");
-        assert!(plan.decide(&script(true, false)).is_err());
     }
 }

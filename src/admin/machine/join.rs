@@ -91,10 +91,7 @@ A client that is not root gets its certificate in ~/.config/etcdctl/pki, where e
 join etcd1.… --peer-url https://10.0.0.6:2380 --client-url https://10.0.0.6:2379
 join etcd1.… --pki-dir /etc/patroni/etcd --owner postgres --on-renew 'systemctl reload patroni'",
     flags: ALL_FLAGS,
-    run: Some(|command, parsed, env| {
-        let guarded = |args: &Args, context: &Context| run(&args.guarded(), context);
-        perform_as("etcd join", if command.path == "join" { guarded } else { run }, parsed, env)
-    }),
+    run: Some(|_, parsed, env| perform_as("etcd join", run, parsed, env)),
     ..command("cert join", "TOKEN [flags]", "Joins this machine to a cluster as a member or a client")
 };
 
@@ -245,7 +242,7 @@ fn join_as_client(token: &Token, args: &Args, context: &Context) -> Result<Repor
     let dir = layout.dir().display();
     plan.change(format!("use the token to get a client certificate for {:?} in {dir}", token.name));
     if let Some(cause) = harm.as_ref().filter(|_| force) {
-        plan.tolerable_harm(Harm::Access, Harm::Access.with_consent(cause));
+        plan.harm(Harm::Access, Harm::Access.with_consent(cause));
     }
     if let Some(preview) = args.guard(&plan)? {
         return Ok(preview);

@@ -20,24 +20,17 @@ pub(super) struct Loss {
     pub(super) harm: Harm,
     /// Whether it votes in a cluster that has a quorum.
     pub(super) is_live: bool,
-    /// Whether that quorum needs its vote.
-    is_needed: bool,
     /// The state of the cluster, and the safe next step.
     pub(super) explanation: String,
 }
 
 impl Loss {
     fn unseen(harm: Harm, explanation: String) -> Self {
-        Self { harm, is_live: false, is_needed: false, explanation }
+        Self { harm, is_live: false, explanation }
     }
 
     pub(super) fn add_to(&self, plan: &mut Plan) {
-        let cause = self.harm.with_consent(&self.explanation);
-        if self.is_needed {
-            plan.harm(self.harm, cause);
-        } else {
-            plan.tolerable_harm(self.harm, cause);
-        }
+        plan.harm(self.harm, self.harm.with_consent(&self.explanation));
     }
 }
 
@@ -86,9 +79,7 @@ impl Member<'_> {
                 .unwrap_or_default(),
             Advice::Leave { member: name.clone() }.instruction(&self.machine.installation),
         );
-        let others = voters.up().filter(|member| member.id != id).count();
-        let is_needed = is_live && 2 * others <= voters.all().count();
-        Ok(Some(Loss { harm: Harm::Quorum, is_live, is_needed, explanation }))
+        Ok(Some(Loss { harm: Harm::Quorum, is_live, explanation }))
     }
 
     /// Whether the key of the peer certificate was deleted, or the certificate revoked.

@@ -109,7 +109,6 @@ const START_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// `etcd init` promises a member even where it writes no settings; `etcd cert init` only certificates.
 fn run_init(args: &Args, context: &Context) -> Result<Report, CommandError> {
-    let args = &args.guarded();
     context::restore_package_directories(args)?;
     if !args.on(&IF_NEEDED)
         && !configures(args)

@@ -38,9 +38,9 @@ pub(super) fn of_certificates(layout: &Layout, args: &Args) -> Plan {
          machine with the CA keys",
         CertTask::RotateCas(RotationStep::Start).command(layout.dir())
     );
-    plan.tolerable_harm(Harm::Access, access);
+    plan.harm(Harm::Access, access);
     if !matches!(member, Ok(Some(file)) if file.others().next().is_none()) {
-        plan.tolerable_harm(
+        plan.harm(
             Harm::Quorum,
             "the other members would reject this member's new certificate, \
             so the cluster would lose a voter",

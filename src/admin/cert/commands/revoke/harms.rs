@@ -47,7 +47,7 @@ impl Impact {
             ));
         }
         if let Some(cause) = loss_of_access(pki.layout(), &covered) {
-            plan.tolerable_harm(Harm::Access, cause);
+            plan.harm(Harm::Access, cause);
         }
         let holdings = if peers.is_empty() { Holdings::default() } else { Holdings::read(pki)? };
         Ok(Self { plan, peers, holdings })
@@ -64,7 +64,7 @@ impl Impact {
             return Ok(Vec::new());
         }
         let Some(mut voters) = find_voters(&machine.layout, config, args)? else {
-            self.plan.tolerable_harm(
+            self.plan.harm(
                 Harm::Quorum,
                 "no member responds, so it is unknown whether revoking these certificates would \
                  break the quorum. Start the members, or pass the addresses of running members \
@@ -81,10 +81,8 @@ impl Impact {
         };
         let hit: Vec<ListedMember> = voters.members.iter().filter(is_hit).cloned().collect();
         let ids: Vec<u64> = hit.iter().map(|member| member.id).collect();
-        match voters.loss_by_isolating(&ids, &machine.installation) {
-            Some(cause) if voters.has_majority() => self.plan.harm(Harm::Quorum, cause),
-            Some(cause) => self.plan.tolerable_harm(Harm::Quorum, cause),
-            None => {}
+        if let Some(cause) = voters.loss_by_isolating(&ids, &machine.installation) {
+            self.plan.harm(Harm::Quorum, cause);
         }
         Ok(hit)
     }
