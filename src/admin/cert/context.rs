@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::args::Args;
+use crate::cert::gitignore;
 use crate::error::CommandError;
 use crate::flags::{ADDRESS, PKI_DIR};
 use crate::machine::Machine;
@@ -106,10 +107,14 @@ pub(crate) fn installation(layout: &Layout, context: &Context) -> Installation {
 pub(crate) fn make_dir(layout: &Layout, dir: &Path) -> Result<Option<Owner>, CommandError> {
     let top = layout.dir();
     if !dir.starts_with(top) {
-        make_cert_dir(dir, 0o700, None)?;
+        if !dir.is_dir() {
+            make_cert_dir(dir, 0o700, None)?;
+            gitignore::cover(dir);
+        }
         return Ok(Owner::of(dir)?);
     }
     make_cert_dir(top, 0o755, None)?;
+    gitignore::cover_pki(layout);
     let owner = Owner::of(top)?;
     make_cert_dir(dir, 0o700, owner)?;
     Ok(owner)

@@ -4,6 +4,7 @@ mod checks;
 pub(crate) mod commands;
 pub(crate) mod context;
 pub mod copied_ca;
+pub(crate) mod gitignore;
 mod handshake;
 
 use std::ffi::OsString;

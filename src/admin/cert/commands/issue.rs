@@ -2,7 +2,7 @@
 
 use crate::args::Args;
 use crate::cert::context::{self, Context};
-use crate::cert::copied_ca;
+use crate::cert::{copied_ca, gitignore};
 use crate::error::CommandError;
 use crate::flags::{FORCE, KEY_TYPE, SAN, TTL};
 use crate::handler::{command, perform};
@@ -16,7 +16,8 @@ use etcd_base::types::shell::shell_path;
 use etcd_command::Command;
 use etcd_installation::CertTask;
 use etcd_pki::certs::{
-    Action, Files, Layout, Leaf, Owner, Pki, Purpose, Step, check_name, write_all,
+    Action, Files, Layout, Leaf, Owner, Pki, Purpose, Reason, Step, Verdict, certificates_in,
+    check_name, write_all,
 };
 use etcd_pki::issuer::IssuerAddress;
 
@@ -40,7 +41,9 @@ A client certificate is written to clients/NAME.crt and .key. NAME is its common
 takes as the user name. Server and peer certificates are written to nodes/NAME, with the CAs'
 certificates but without their keys; copy that directory's contents to /etc/etcd/pki on that
 machine. The certificates are valid for NAME, localhost, 127.0.0.1, ::1 and the names in --san. A
-peer certificate must name the addresses from which the member connects to the others.",
+peer certificate must name the addresses from which the member connects to the others.
+
+An existing certificate is kept, unless it was revoked or has expired.",
     example: "cert issue server db2 --san db2.example.org,10.0.0.6
 cert issue peer db2 --san db2.example.org,10.0.0.6
 cert issue client backup --ttl 30d",
@@ -83,18 +86,30 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         pki.set_owner(Owner::of(existing)?);
     }
     let force = args.on(&FORCE);
+    let is_new_dir = !dir.exists() && !dir.starts_with(pki.layout().dir());
     // Copy the CA certificates first: if the destination already holds another CA's, this fails
     // before any file is written.
     let mut steps = match &destination.trust {
         Some(trust) => pki.copy_trust(trust, purpose, force)?,
         None => Vec::new(),
     };
-    steps.extend(pki.ensure_leaf(&destination.files, &leaf, force)?);
+    gitignore::cover_pki(pki.layout());
+    if is_new_dir {
+        gitignore::cover(dir);
+    }
+    let files = &destination.files;
+    let is_unusable =
+        matches!(pki.judge(files, &[])?, Verdict::Replace(Reason::Revoked | Reason::Expired));
+    let has_bundle = certificates_in(&files.bundle())
+        .first()
+        .is_some_and(|bundled| certificates_in(&files.certificate).first() == Some(bundled));
+    let replaces = force || is_unusable;
+    steps.extend(pki.ensure_leaf(files, &leaf, replaces)?);
     if let (Some(issuer), Some(trust)) = (&issuer, &destination.trust) {
         steps.push(write_issuer(&pki, issuer, trust)?);
     }
-    if bundle {
-        steps.push(pki.bundle(&destination.files, force)?);
+    if bundle || (has_bundle && replaces) {
+        steps.push(pki.bundle(files, force || has_bundle)?);
     }
     let mut report = Report::default();
     report.steps(&steps);

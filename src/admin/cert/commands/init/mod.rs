@@ -12,7 +12,7 @@ use std::time::Duration;
 use crate::args::Args;
 use crate::cert::commands::init::described_set::Set;
 use crate::cert::context::{self, Context};
-use crate::cert::copied_ca;
+use crate::cert::{copied_ca, gitignore};
 use crate::error::CommandError;
 use crate::flags::{ADDRESS, FORCE, KEY_TYPE, NOW, SAN, TTL};
 use crate::handler::{command, perform_as};
@@ -379,6 +379,7 @@ pub(crate) fn make_for(
     report: &mut Report,
 ) -> Result<Vec<Step>, CommandError> {
     let force = args.on(&FORCE);
+    gitignore::cover_pki(pki.layout());
     let mut steps = pki.ensure_cas(lives.ca, force)?;
     let member =
         Some(&config.member.name).filter(|name| *name != "default" && short(name) == *name);

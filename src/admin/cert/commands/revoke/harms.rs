@@ -12,7 +12,7 @@ use etcd_command::guard::{Harm, Plan};
 use etcd_config::Config;
 use etcd_installation::CertTask;
 use etcd_lifecycle::ListedMember;
-use etcd_pki::certs::{CertificateInfo, Layout, Pki, Purpose, certificates_in, member_mark};
+use etcd_pki::certs::{ADMIN, CertificateInfo, Layout, Pki, Purpose, certificates_in, member_mark};
 use etcd_pki::issuer::{Cluster, Holdings, Target};
 
 /// What the records say of a revocation. It does not keep them locked while members are called.
@@ -47,6 +47,11 @@ impl Impact {
             ));
         }
         if let Some(cause) = loss_of_access(pki.layout(), &covered) {
+            plan.harm(Harm::Access, cause);
+        }
+        if target.names.iter().any(|name| name.name == ADMIN) {
+            let cause = "every member's etcdctl and backups connect with a certificate of this \
+                name. To revoke only one of them, pass its serial number.";
             plan.harm(Harm::Access, cause);
         }
         let holdings = if peers.is_empty() { Holdings::default() } else { Holdings::read(pki)? };

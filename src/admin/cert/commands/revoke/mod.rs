@@ -38,8 +38,8 @@ Revoking a FILE also revokes earlier and later renewals of the certificate. Revo
 not. If the holder keeps a valid certificate, the command names it and exits with 1, unless
 the holder is this machine's `admin`.
 
-You must accept the loss to revoke this machine's `admin`, a certificate that the quorum needs, or
-any peer certificate if no member responds.",
+You must accept the loss to revoke this machine's `admin` or that name, a certificate that the
+quorum needs, or any peer certificate if no member responds.",
     flags: &[CONFIG_FILE.spec, ENDPOINTS.spec, DRY_RUN.spec, YES.spec, ACCEPT_LOSS.spec],
     example: "cert revoke backup
 cert revoke 59165c9df9e88ebbfc37f119df1acf27",
