@@ -13,7 +13,7 @@ use super::{machine, preflight};
 use etcd_base::args::Dialect;
 use etcd_base::types::version::Level;
 use etcd_command::completion::{Shell, script};
-use etcd_command::dispatch::{finish, parse, resolve};
+use etcd_command::dispatch::{finish, parse, resolve, usage_error};
 use etcd_command::find::find_exact;
 use etcd_command::proxy_flags;
 use etcd_command::{Arguments, Command, Environment, Tool, help};
@@ -135,6 +135,8 @@ pub fn run(
     }
     Some(finish(parse(command, Level::default(), words).and_then(|found| {
         let Some((command, run, mut parsed)) = found else { return Ok(()) };
+        machine::token_input::hide_argument(&parsed, arguments)
+            .map_err(|error| usage_error(command, Level::default(), words, error))?;
         let env = env.into_iter().collect();
         warn_of_variables(command, &parsed.values, &env);
         run(command, &mut parsed, &env)

@@ -163,9 +163,7 @@ impl Advice {
                         + &flag("config-file", file.as_deref()),
                 )
             }
-            Self::Join => {
-                Some(cert(CertTask::Join { token: "TOKEN" })? + on.unit().map_or("", |_| " --now"))
-            }
+            Self::Join => Some(cert(CertTask::JOIN)? + on.unit().map_or("", |_| " --now")),
             Self::SaveStore { file } => Some(save_store(on, file)),
             Self::OwnFiles => {
                 chown_command(&on.load().ok()?.config, account(on)?, &on.launch.directory)
@@ -251,11 +249,11 @@ impl Advice {
                 format!("remove the member {member}, and have its certificates revoked")
             }
             Self::RejoinWithToken => {
-                "run `etcd rejoin TOKEN`; add --pki-dir if etcd was not installed from the \
+                "run `etcd rejoin -`; add --pki-dir if etcd was not installed from the \
                  package"
                     .to_owned()
             }
-            Self::Join => "run `etcd join TOKEN`".to_owned(),
+            Self::Join => "run `etcd join`".to_owned(),
             Self::SaveStore { .. } => "save the member's data directory".to_owned(),
             Self::OwnFiles => {
                 "change the owner of the member's files to the user that runs etcd".to_owned()

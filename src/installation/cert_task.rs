@@ -15,6 +15,7 @@ pub enum CertTask<'a> {
     InitAtAddress,
     /// Move the service from localhost to an address.
     SetAddress,
+    /// The commands that join ask for their token.
     Join {
         token: &'a str,
     },
@@ -81,6 +82,8 @@ pub enum CertTask<'a> {
 }
 
 impl CertTask<'_> {
+    pub const JOIN: Self = Self::Join { token: "" };
+
     /// A token for one more member, which also issues.
     pub const ADD_ISSUER: Self =
         Self::CreateMemberToken { name: "NAME", can_issue: true, standby: false };
@@ -112,12 +115,11 @@ impl CertTask<'_> {
             Self::InitCertificates => "cert init",
             Self::InitAtAddress => "init --name NAME --address ADDRESS",
             Self::SetAddress => "init --address ADDRESS --now",
+            Self::Join { token: "" } => "join",
             Self::Join { token } => &format!("join {token}"),
-            Self::JoinAnew { now } => &format!("join TOKEN --force{}", switch(" --now", now)),
-            Self::JoinAsApplication { owner } => {
-                &format!("join TOKEN --owner {}", shell_word(owner))
-            }
-            Self::Rejoin { force } => &format!("rejoin TOKEN{}", switch(" --force", force)),
+            Self::JoinAnew { now } => &format!("join --force{}", switch(" --now", now)),
+            Self::JoinAsApplication { owner } => &format!("join --owner {}", shell_word(owner)),
+            Self::Rejoin { force } => &format!("rejoin -{}", switch(" --force", force)),
             Self::Leave { member } => &format!("leave {}", shell_word(member)),
             Self::CreateMemberToken { name, can_issue, standby } => &format!(
                 "cert token create --role member --name {}{}{}",

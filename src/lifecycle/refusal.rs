@@ -178,7 +178,7 @@ pub enum Obstacle {
     StillResponds { id: MemberId, url: String },
     #[error(
         "{url} belongs to cluster {found}, and this machine to cluster {own}: correct \
-         --initial-cluster; to leave the old cluster on purpose, run `etcd rejoin TOKEN --force`, \
+         --initial-cluster; to leave the old cluster on purpose, run `etcd rejoin - --force`, \
          or delete the membership record (--member-file) and move the data directory away"
     )]
     OtherCluster { url: String, found: ClusterId, own: ClusterId },

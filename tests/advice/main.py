@@ -1,7 +1,7 @@
 """Causes faults in clusters of three hosts, runs the commands that the programs advise as they are printed, and checks
 that each fault goes away, and that the quorum and all acknowledged writes remain.
 
-Only the placeholders TOKEN and BACKUP are filled in. Where no command would work, none may be
+Only placeholders are filled in, and tokens entered. Where no command would work, none may be
 advised. Pods are not covered. The suite needs root, openssl and ETCD_REFERENCE_DIR.
 """
 

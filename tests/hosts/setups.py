@@ -172,6 +172,11 @@ def token_in(printed: str) -> str:
     return token[0]
 
 
+def fed_with(token: str, command: str) -> str:
+    """The line that gives the token to the command on standard input. The command may end with a comment."""
+    return f"echo {token} | {{ {command}\n}}"
+
+
 def member_token(issuer: Host, host: Host, flags: str = "") -> str:
     return token_in(issuer.run(f"etcd cert token create --role member --name {host.name} --can-issue {flags}"))
 

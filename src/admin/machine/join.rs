@@ -1,7 +1,4 @@
-//! `etcd join TOKEN`: obtains certificates from the issuer and, for a member, joins the
-//! cluster.
-
-use std::io::{self, BufRead as _, BufReader, Read};
+//! `etcd join`: obtains certificates from the issuer and, for a member, joins the cluster.
 
 use crate::args::Args;
 use crate::cert::context::{self, Context};
@@ -15,24 +12,20 @@ use crate::machine::joined::{Joined, certificate_problem, kept};
 use crate::machine::local_member::CONFIG_FILE;
 use crate::machine::member::Member;
 use crate::machine::other_member::Setup;
-use crate::machine::takeover;
+use crate::machine::{takeover, token_input};
 use crate::report::Report;
 use crate::user_certificate::Login;
-use etcd_base::args::password::trimmed_token;
 use etcd_base::args::{Flag, Spec, flags};
-use etcd_base::files::Resolved;
 use etcd_base::types::url::Url;
 use etcd_command::Command;
 use etcd_command::guard::{ACCEPT_LOSS, DRY_RUN, Harm, Plan, YES};
 use etcd_config::MemberFile;
 use etcd_installation::{Advice, CertTask};
-use etcd_pki::certs::{Layout, Purpose, Step, check_name};
-use etcd_pki::issuer::{Role, Token, TokenError};
+use etcd_pki::certs::{Layout, Purpose, Step};
+use etcd_pki::issuer::{Role, Token};
 
 flags! { pub(crate) FLAGS + [ADDRESS, NOW, SAN, KEY_TYPE, CONFIG_FILE, DRY_RUN, YES, ACCEPT_LOSS];
-    TOKEN_FILE: String = "token-file",
-        "Read the token from this file, so that `ps` does not show it. To read standard input, \
-         pass `-` as TOKEN.", placeholder("FILE");
+    TOKEN_FILE: String = "token-file", "Read the token from this file.", placeholder("FILE");
     CLIENT_URL: String = "client-url",
         "Client URLs of the member. Default: this machine's address, port 2379.", placeholder("URL,…");
     PEER_URL: String = "peer-url",
@@ -52,7 +45,8 @@ flags! { pub(crate) FLAGS + [ADDRESS, NOW, SAN, KEY_TYPE, CONFIG_FILE, DRY_RUN, 
 
 const IF_NEEDED: Flag<bool> = Flag::new(
     "if-needed",
-    "Skip the join if this machine has already joined. The token is then optional.",
+    "Skip the join if this machine has already joined. The token is then optional, and is read \
+     from standard input only if TOKEN is `-`.",
 );
 
 /// Those of `etcd rejoin`, those for applications, and `--if-needed`.
@@ -66,6 +60,8 @@ const ALL_FLAGS: &[Spec] = &{
 
 pub(crate) static COMMAND: Command = Command {
     description: "\
+Asks for a token from `etcd cert token create`, or reads it from standard input.
+
 Creates private keys, which never leave this machine, and has the certificate issuer sign
 certificates for them. Nothing is sent until the issuer has been verified against the token. A
 member is then added to the cluster as a learner, which is promoted once it has caught up. The
@@ -81,29 +77,26 @@ A member that runs with plaintext or with certificates from another CA is taken 
 after `etcd init` has done that on the first member; see `etcd cert transition --help`.
 
 With a new token, an existing member keeps its data, and gets new certificates or the CA keys. No
-member can join while another is down; `etcd rejoin TOKEN` replaces a dead member. A voter of
+member can join while another is down; `etcd rejoin -` replaces a dead member. A voter of
 another cluster must first leave that cluster. A machine that has run as a single-member cluster
 needs --force, and if it holds keys, you must accept their loss. --dry-run does not call the
 issuer, so the token stays unused.
 
 A client that is not root gets its certificate in ~/.config/etcdctl/pki, where etcdctl finds and renews it.",
-    example: "join etcd1.… --now
-join etcd1.… --peer-url https://10.0.0.6:2380 --client-url https://10.0.0.6:2379
-join etcd1.… --pki-dir /etc/patroni/etcd --owner postgres --on-renew 'systemctl reload patroni'",
+    example: "join --now
+join --peer-url https://10.0.0.6:2380 --client-url https://10.0.0.6:2379
+join --pki-dir /etc/patroni/etcd --owner postgres --on-renew 'systemctl reload patroni'",
     flags: ALL_FLAGS,
     run: Some(|_, parsed, env| perform_as("etcd join", run, parsed, env)),
-    ..command("cert join", "TOKEN [flags]", "Joins this machine to a cluster as a member or a client")
+    ..command("cert join", "[TOKEN] [flags]", "Joins this machine to a cluster as a member or a client")
 };
 
 fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
-    let Some(token) = token(args)? else {
-        if args.on(&IF_NEEDED) {
-            return without_token(args, context);
-        }
-        let hint = "specify the token: etcd join TOKEN; `etcd cert token create` creates one";
-        return Err(CommandError::Usage(hint.to_owned()));
+    let token = match token_input::given(args)? {
+        Some(token) => token,
+        None if args.on(&IF_NEEDED) => return without_token(args, context),
+        None => token_input::entered()?,
     };
-
     match token.role {
         Role::Member if applications::FLAGS.iter().any(|flag| args.is_given(flag)) => {
             Err(CommandError::Usage(
@@ -170,49 +163,6 @@ fn without_token(args: &Args, context: &Context) -> Result<Report, CommandError>
     };
     let create = CertTask::CreateClientToken { name: "NAME" }.without_dir();
     Err(CommandError::NeedsToken(format!("{problem}; pass a token, which `{create}` creates")))
-}
-
-/// The token of the command line, of standard input, or of a file.
-pub(super) fn token(args: &Args) -> Result<Option<Token>, CommandError> {
-    let text = match (args.arguments().as_slice(), args.get(&TOKEN_FILE)) {
-        ([], None) => return Ok(None),
-        ([word], None) if word != "-" => Ok(word.clone()),
-        ([_], None) | ([], Some("-")) => read_token(io::stdin()),
-        ([], Some(path)) => Resolved::open(path.as_ref()).and_then(read_token),
-        _ => return Err(CommandError::Usage("give one token, or --token-file".to_owned())),
-    };
-    // The message leaves out the path, which may be the token itself.
-    let text = text.map_err(|error| {
-        CommandError::Usage(format!(
-            "cannot read the token: {error}; --token-file takes the path of a text file"
-        ))
-    })?;
-    let token = Token::parse(&text).map_err(|error| CommandError::Usage(error.to_string()))?;
-    check_name(&token.name)?;
-    if token.prepared.is_some() && args.arguments().iter().any(|word| word != "-") {
-        return Err(CommandError::Usage(
-            "other users can read a command line, so pass a token from `etcd prepare` with \
-             --token-file"
-                .to_owned(),
-        ));
-    }
-    Ok(Some(token))
-}
-
-/// Reads from the first line that is not blank, until the token is whole or a blank line follows.
-fn read_token(source: impl Read) -> io::Result<String> {
-    const MAX_BYTES: u64 = 64 << 10;
-    let mut text = String::new();
-    for line in BufReader::new(source.take(MAX_BYTES)).lines() {
-        let line = line?;
-        let line = trimmed_token(&line);
-        text.push_str(line);
-        if !text.is_empty() && (line.is_empty() || Token::parse(&text) != Err(TokenError::Damaged))
-        {
-            break;
-        }
-    }
-    Ok(text)
 }
 
 fn join_as_client(token: &Token, args: &Args, context: &Context) -> Result<Report, CommandError> {

@@ -21,6 +21,7 @@ pub(crate) mod rejoin;
 pub(crate) mod settings;
 pub(crate) mod systemctl;
 pub(crate) mod takeover;
+pub(crate) mod token_input;
 pub(crate) mod voters;
 mod waiting;
 

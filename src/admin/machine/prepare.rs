@@ -10,6 +10,7 @@ use zeroize::Zeroizing;
 
 use crate::args::Args;
 use crate::cert::context::{self, Context, timestamp};
+use crate::cert::gitignore;
 use crate::error::CommandError;
 use crate::handler::{command, perform_as};
 use crate::report::Report;
@@ -90,6 +91,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     }
     make_dir(&dir, 0o700, None)?;
     let _lock = lock_dir(&dir)?;
+    gitignore::cover(&dir);
     let report = match wanted.earlier_in(&dir)? {
         Some(earlier) => earlier.report(&dir, Action::Kept, context),
         None => {
@@ -246,7 +248,7 @@ impl Manifest {
                  prepare` again with a new --out directory"
             ));
         } else {
-            let join = CertTask::Join { token: "--token-file NAME.token" }.without_dir();
+            let join = CertTask::JOIN.without_dir() + " --token-file NAME.token";
             report.next(&[format!(
                 "before the tokens expire at {expiry}, run on all machines together:\n{join} --now"
             )]);

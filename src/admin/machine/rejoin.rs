@@ -1,7 +1,8 @@
 //! `etcd rejoin`: repairs this machine's member.
 
-use super::join::{FLAGS, refuse_other_member, token};
+use super::join::{FLAGS, refuse_other_member};
 use super::takeover::saved;
+use super::token_input;
 use crate::args::Args;
 use crate::cert::context::{self, Context};
 use crate::error::CommandError;
@@ -31,14 +32,16 @@ refused, and you start the member yourself.
 The command reads the member's settings from the server's flags, from --config-file or from
 etcd.service, and works with any CA and without TLS.
 
-New certificates need a token (`etcd cert token create`), unless this machine has the CA keys. No
-store is deleted. The command refuses if the old member still responds, or if the others have no quorum.
+New certificates need a token (`etcd cert token create`), unless this machine has the CA keys. With
+`-` as TOKEN, the command asks for the token, or reads it from standard input.
+
+No store is deleted. The command refuses if the old member still responds, or if the others have no quorum.
 With a token, a member that starts with empty data adopts the cluster's settings for encryption,
 audit, backups, quota and compaction.",
     example: "rejoin
 rejoin --address 10.0.0.9
 rejoin --config-file /etc/etcd.yml
-rejoin etcd1.…",
+rejoin -",
     takes_server_flags: true,
     flags: FLAGS,
     run: Some(|_, parsed, env| perform_as("etcd rejoin", run, parsed, env)),
@@ -46,7 +49,7 @@ rejoin etcd1.…",
 };
 
 fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
-    let token = token(args)?;
+    let token = token_input::given(args)?;
     if token.as_ref().is_some_and(|token| token.role != Role::Member) {
         return Err(CommandError::Usage(
             "the token is for a client; a member needs a token created with --role member"

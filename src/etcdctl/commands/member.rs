@@ -220,7 +220,7 @@ pub(super) static REPLACE: Command = Command {
                   Where `etcd cert serve` signs certificates, the new machine gets its certificates and\n\
                   configuration with the same peer URL:\n\n    \
                   etcd cert token create --role member --name NAME      where the issuer runs\n    \
-                  etcd cert join TOKEN --peer-url https://10.0.0.4:2380      on the new machine",
+                  etcd cert join --peer-url https://10.0.0.4:2380      on the new machine",
     example: "member replace 8e9e05c52164694d --peer-urls=https://10.0.0.4:2380",
     ..command(
         "member replace",

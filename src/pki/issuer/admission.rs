@@ -74,7 +74,7 @@ impl Admission<'_> {
         }
         Err(format!(
             "{UNFINISHED}, and this command has taken no member over. If this machine's member has \
-             stopped, start it with its old unit or command line, and run `etcd join TOKEN` with a token \
+             stopped, start it with its old unit or command line, and run `etcd join` with a token \
              for that member's name; this token is for {name:?}. Only if {name:?} has lost its machine \
              or its data, run `etcd leave {word}` and then `etcd cert transition finish` on a member \
              with the CA keys, and join with a new token",

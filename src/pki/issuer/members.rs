@@ -293,7 +293,7 @@ pub(super) fn find(
             let wanted = wanted.join(",");
             return Err(NotYet::Never(format!(
                 "{name:?} is a member already, at {urls}; if that member is permanently lost, \
-                 replace it with this machine by running `etcd rejoin TOKEN`. Alternatively, run: \
+                 replace it with this machine by running `etcd rejoin -`. Alternatively, run: \
                  etcdctl member replace {id:x} --peer-urls={wanted}; then repeat this command"
             )));
         }

@@ -5,7 +5,7 @@ import re
 from cluster import Cluster, quoted_commands
 from hosts import Host, eventually, power_on, require
 from scenario import scenario
-from setups import openssl, token_in
+from setups import fed_with, openssl, token_in
 
 from .members import rejoin
 
@@ -25,9 +25,13 @@ def move_all(cluster: Cluster) -> None:
         move(cluster, host)
 
 
+def new_token(cluster: Cluster, issuer: Host, host: Host, create_token: str) -> str:
+    return token_in(cluster.follow(issuer, create_token.replace("NAME", host.name)))
+
+
 def with_token(cluster: Cluster, issuer: Host, host: Host, create_token: str, command: str) -> str:
     """The command for `host`, with a token that `issuer` has just created."""
-    return command.replace("TOKEN", token_in(cluster.follow(issuer, create_token.replace("NAME", host.name))))
+    return fed_with(new_token(cluster, issuer, host, create_token), command)
 
 
 def revision_of(host: Host) -> int:
@@ -70,7 +74,7 @@ def new_addresses_few_cas(cluster: Cluster) -> None:
     db1 = cluster.hosts[0]
     db4 = cluster.add_host("db4")
     create_token = "etcd cert token create --role member --name NAME"
-    db4.run(with_token(cluster, db1, db4, create_token, "etcd join TOKEN --now"))
+    db4.run(with_token(cluster, db1, db4, create_token, "etcd join --now"))
     with cluster.writer.paused:
         cluster.wait_until_whole()
         for host in cluster.hosts:
@@ -79,13 +83,13 @@ def new_addresses_few_cas(cluster: Cluster) -> None:
         revision_of(db4)
         db4.fails("etcd recover --yes", "this machine has no CA keys")
         db1.fails("etcd rejoin", "if all members have new addresses")
-        cluster.follow(db4, with_token(cluster, db1, db4, create_token, "etcd rejoin TOKEN"), exit_code=1)
+        cluster.follow(db4, with_token(cluster, db1, db4, create_token, "etcd rejoin -"), exit_code=1)
         printed = cluster.follow(db4, "etcd recover", typed="yes\n")
         command = re.search(r"etcd config set [^\r\n]*", printed)
         require(command, f"no command brings back a machine with the CA keys: {printed}")
         cluster.follow(db1, command[0])
         for host in cluster.hosts[1:3]:
-            cluster.follow(host, with_token(cluster, db1, host, f"{create_token} --can-issue", "etcd rejoin TOKEN"))
+            cluster.follow(host, with_token(cluster, db1, host, f"{create_token} --can-issue", "etcd rejoin -"))
 
 
 @scenario("recover", "rejoin", where=lambda setup: not setup.has_our_ca, is_final=True)
@@ -190,7 +194,9 @@ def reinstalled_majority(cluster: Cluster) -> None:
             db1.run("systemctl restart etcd")
         for host in others:
             if setup.has_our_ca:
-                cluster.follow(host, with_token(cluster, db1, host, create_token, command), typed="quorum\n")
+                # The prompt for the token discards an answer that is typed ahead.
+                token = new_token(cluster, db1, host, create_token)
+                cluster.follow(host, command.replace("rejoin - ", f"rejoin {token} "), typed="quorum\n")
             else:
                 rejoin(cluster, host, command)
     cluster.wait_until_gone(db1, "peer-certificate", "no-quorum", "member-down")

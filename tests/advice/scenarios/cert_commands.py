@@ -7,7 +7,7 @@ import shutil
 from cluster import Cluster
 from hosts import Host, eventually, require
 from scenario import scenario
-from setups import Setup, token_in
+from setups import Setup, fed_with, token_in
 
 ROOT_KEY = "/etc/etcd/pki-issuer/ca/root.key"
 
@@ -36,7 +36,8 @@ def mistaken_revocations(cluster: Cluster) -> None:
     db1 = cluster.hosts[0]
     pki = cluster.setup.pki_flag
     printed = db1.run(f"etcd cert token create --role client --name app {pki} 2>&1")
-    printed = cluster.follow(db1, f"{cluster.command_in(printed, 'cert-join', 'etcd join')} --pki-dir /root/app")
+    join = cluster.command_in(printed, "cert-join", "etcd join")
+    printed = cluster.follow(db1, fed_with(token_in(printed), f"{join} --pki-dir /root/app"))
     renew = cluster.command_in(printed, "cert-renew", "etcd cert renew")
     cluster.follow(db1, renew)
 

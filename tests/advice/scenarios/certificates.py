@@ -7,7 +7,7 @@ import time
 from cluster import Cluster, quoted_commands
 from hosts import Host, eventually, require
 from scenario import scenario
-from setups import OPENSSL_CA, Package, token_in
+from setups import OPENSSL_CA, Package, fed_with, token_in
 
 from .members import rejoin
 
@@ -172,7 +172,7 @@ def lost_machine(cluster: Cluster) -> None:
     token = token_in(cluster.follow(db1, cluster.advised(db1, "member-down", "create-token")))
     command = cluster.advised(db1, "member-down", "rejoin-with-token", has_command=cluster.setup.has_unit)
     new = cluster.add_host(lost.name)
-    printed = cluster.follow(new, (command or "etcd rejoin TOKEN").replace("TOKEN", token))
+    printed = cluster.follow(new, fed_with(token, command or "etcd rejoin -"))
     if not cluster.setup.has_unit:
         start_as_printed(cluster, new, printed)
     cluster.wait_until_gone(db1, "member-down")
@@ -212,5 +212,5 @@ def stolen_machine(cluster: Cluster) -> None:
     cluster.wait_until_gone(db2, "issuer-down")
     cluster.resolve(db1, "ca-rotation", "rotate-cas")
     cluster.load_certificate()
-    cluster.follow(db2, join.replace("TOKEN", token_in(cluster.follow(db1, create_token))))
+    cluster.follow(db2, fed_with(token_in(cluster.follow(db1, create_token)), join))
     cluster.wait_until_gone(db1, "ca-exposed", "issuer-waits", "issuer-down")

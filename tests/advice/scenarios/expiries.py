@@ -3,7 +3,7 @@
 from cluster import Cluster
 from hosts import eventually, power_on, require
 from scenario import scenario
-from setups import token_in
+from setups import fed_with, token_in
 
 from .cert_commands import enrol_application, has_our_package
 
@@ -21,8 +21,8 @@ def expired_application(cluster: Cluster) -> None:
     renew = cluster.advised(db2, "application-certificate", "renew-applications")
     failure = db2.fails(renew)
     create = cluster.command_in(failure, "cert-create-client-token", "etcd cert token create")
-    join = cluster.command_in(failure, "cert-join-as-application", "etcd join TOKEN")
-    cluster.follow(db2, join.replace("TOKEN", token_in(cluster.follow(db1, create))))
+    join = cluster.command_in(failure, "cert-join-as-application", "etcd join --owner")
+    cluster.follow(db2, fed_with(token_in(cluster.follow(db1, create)), join))
     cluster.wait_until_gone(db2, "application-certificate")
     db2.run("runuser -u daemon -- test -r /etc/app/clients/app.key && etcd cert renew --applications --force")
 
@@ -49,7 +49,7 @@ def expired_root(cluster: Cluster) -> None:
     rejoin = cluster.command_in(printed, "cert-rejoin", "etcd rejoin")
     for host in others:
         token = token_in(cluster.follow(db1, create.replace("NAME", host.name)))
-        cluster.follow(host, rejoin.replace("TOKEN", token))
+        cluster.follow(host, fed_with(token, rejoin))
     enrol_application(db1, others[0])
     cluster.follow(db1, cluster.command_in(printed, "cert-rotate-cas", "etcd cert rotate-ca finish"))
     cluster.load_certificate()
@@ -78,5 +78,5 @@ def returning_issuer(cluster: Cluster) -> None:
     eventually(blames_only_db3)
     token = token_in(cluster.follow(db1, cluster.advised(db1, "peer-certificate", "create-token")))
     rejoin = cluster.advised(db1, "peer-certificate", "rejoin-with-token")
-    cluster.follow(db3, rejoin.replace("TOKEN", token))
+    cluster.follow(db3, fed_with(token, rejoin))
     cluster.wait_until_gone(db1, "peer-certificate", "issuer-down")

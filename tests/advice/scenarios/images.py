@@ -7,7 +7,7 @@ from pathlib import Path
 from cluster import Cluster
 from hosts import Host, eventually, power_on, require
 from scenario import scenario
-from setups import token_in
+from setups import fed_with, token_in
 
 from .cert_commands import has_our_package
 
@@ -79,7 +79,7 @@ def join_clone(cluster: Cluster, issuer: Host, original: Host) -> Host:
     token = token_in(issuer.run("etcd cert token create --role member --name db4"))
     refusal = clone.fails(f"etcd join {token} --now", saying)
     require("etcd leave" not in refusal, f"the original is to leave: {refusal}")
-    cluster.follow(clone, cluster.command_in(refusal, "cert-join-anew", "etcd join TOKEN").replace("TOKEN", token))
+    cluster.follow(clone, fed_with(token, cluster.command_in(refusal, "cert-join-anew", "etcd join --force")))
     return clone
 
 

@@ -98,7 +98,7 @@ fn a_voter_does_not_follow_a_reinstalled_machine_and_says_how_that_returns() {
         let refusal = second.enter(command, &token);
         assert_refused(&refusal, "m2 votes in a live cluster");
         assert_refused(&refusal, "token create --role member --name m1");
-        assert_refused(&refusal, "etcd rejoin TOKEN --force");
+        assert_refused(&refusal, "etcd rejoin - --force");
     }
     second.enter("join --force --accept-loss=quorum --dry-run", &token).good();
     let file = second.certs.home.path("etcd.conf.yml");
@@ -168,7 +168,7 @@ fn assert_advice_after_refused_join(token: &str) {
     let member = new.member.as_mut().unwrap();
     assert_eq!(member.wait_end().code(), Some(1));
     let log = member.output().join("\n");
-    assert!(log.contains("not finished joining") && log.contains("etcd join TOKEN"), "{log}");
+    assert!(log.contains("not finished joining") && log.contains("etcd join"), "{log}");
     let mut doctor = new.certs.home.command("etcdctl doctor -w json");
     doctor.arg(format!("--endpoints=https://{}", new.at.0)).args(new.certs.client_flags("admin"));
     doctor.env("SYSTEMD_UNIT_PATH", new.certs.path(""));

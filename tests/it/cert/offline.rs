@@ -35,9 +35,8 @@ fn a_request_is_signed_elsewhere_and_its_key_stays() {
     // Signing twice for one key gives two serial numbers, and revoking the name revokes both.
     let again = signer.run(&["sign", "peer", &csr, "--force", "--output=json"]).good().json();
     assert_ne!(again["serial"], signed["serial"]);
-    assert_refused(&signer.run(&["revoke", "db2", "--yes"]), "no member responds");
-    // A script for 0.15.1 gets a warning.
-    let revoked = signer.run(&["revoke", "db2", "--output=json"]).good();
+    assert_refused(&signer.run(&["revoke", "db2"]), "no member responds");
+    let revoked = signer.run(&["revoke", "db2", "--accept-loss=quorum", "--output=json"]).good();
     assert!(revoked.stderr.contains("no member responds"), "{}", revoked.stderr);
     let revoked = revoked.json();
     assert_eq!(revoked["revoked"].as_array().unwrap().len(), 2, "{revoked}");

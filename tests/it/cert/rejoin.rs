@@ -9,6 +9,7 @@ use etcd::types::clock::unix_time;
 use crate::cert::enrol;
 use crate::cert::load::url;
 use crate::cert::machines::{Machine, assert_refused};
+use crate::cert::tokens::secrets::on_terminal;
 use crate::durability::damage::flip_all;
 use crate::support::cluster::address;
 
@@ -158,11 +159,19 @@ fn a_node_with_data_gets_a_name_and_an_address_and_a_started_one_joins_it_by_for
         assert_refused(&refusal, "has keys up to revision");
         assert!(!refusal.stderr.contains("--force"), "{}", refusal.stderr);
     }
-    assert_refused(&second.enter("join --force", &token), "with --accept-loss=data");
-    // A script for 0.15.1 gets a warning.
-    let joined = second.enter("cert join --force", &token).good();
-    assert!(joined.stderr.contains("has keys up to revision"), "{}", joined.stderr);
-    assert!(joined.stderr.contains("previous etcd data is kept in"), "{}", joined.stderr);
+    for command in ["join --force", "cert join --force", "rejoin --force"] {
+        assert_refused(&second.enter(command, &token), "with --accept-loss=data");
+    }
+    // The token is an argument, and the terminal stays free for the question.
+    let client = format!("--client-url={}", url(second.at.0));
+    let peer = format!("--peer-url={}", url(second.at.1));
+    let mut terminal = on_terminal(&second.certs, &["join", &token, "--force", &client, &peer]);
+    terminal.wait_line(&["Type \"data\""]);
+    terminal.press("data\n");
+    assert!(terminal.end().success());
+    for words in ["has keys up to revision", "previous etcd data is kept in"] {
+        assert!(terminal.output().contains(words), "{}", terminal.output());
+    }
     second.start();
     second.wait_for_voters(2);
     second.wait_for_value("k", "m1");

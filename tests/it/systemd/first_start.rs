@@ -115,7 +115,7 @@ stop
 # In a cluster, its certificates must come from the CA of the others.
 rm -rf etc/pki db1.etcd; mkdir -p etc/pki
 echo 'ETCD_INITIAL_CLUSTER=db1=https://127.0.0.1:12380,db2=https://127.0.0.1:22380' >> etc/etcd.conf
-start; wait $! || grep -o 'etcd join TOKEN' etcd.log; ls etc/pki
+start; wait $! || grep -o 'etcd join' etcd.log; ls etc/pki
 # In plaintext only if it is said twice.
 rm -rf etc db1.etcd; mkdir -p etc/pki
 echo 'ETCD_LISTEN_CLIENT_URLS=http://localhost:2379' > etc/etcd.conf
@@ -128,7 +128,7 @@ ls etc/pki
 stop
 ";
     let Some(printed) = play(script) else { return };
-    assert_eq!(printed, "OK\ndb1.etcd\netcd join TOKEN\nallows no plaintext\nOK\nmember.json\n");
+    assert_eq!(printed, "OK\ndb1.etcd\netcd join\nallows no plaintext\nOK\nmember.json\n");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 """Machines at the manual's addresses, on which the manual's blocks are played, and a workstation on their network."""
 
 import os
+import re
 import shutil
 import subprocess
 import time
@@ -79,7 +80,10 @@ class Machine(Host):
 
     def play(self, name: str, token: str = "", *, edit: Callable[[str], str] = str, compared: bool = True) -> str:
         """Plays a block of the manual as root. It is not `compared` in a situation that the manual does not show."""
-        printed = self.play_text(edit(block(name).read_text()).replace("TOKEN", token))
+        text = edit(block(name).read_text())
+        if token:
+            text = re.sub(r"(?m)^(?=etcd (join|rejoin -))", f"echo {token} | ", text)
+        printed = self.play_text(text)
         if compared and self.lab.compares_outputs:
             keep_transcript(block(name), printed)
         return printed

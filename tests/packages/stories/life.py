@@ -102,9 +102,9 @@ def administer_without_root(host: Machine) -> None:
     host.run("useradd --create-home --no-user-group operator")
     host.fails(as_operator("etcdctl --command-timeout=1s get first"), "etcd join")
     # The hosts have no sudo, so root makes the token beforehand.
-    join, create = re.fullmatch(r'(.*)"\$\(sudo (.*)\)"\n', block("not-root").read_text()).groups()
+    create, join = re.fullmatch(r"sudo (.*) \| (.*)\n", block("not-root").read_text()).groups()
     token = token_in(host.run(f"USER=operator; {create}"))
-    keep_transcript(block("not-root"), host.run(as_operator(join + token)))
+    keep_transcript(block("not-root"), host.run(as_operator(f"echo {token} | {join}")))
     host.run(as_operator("etcdctl member list"))
     host.fails(as_operator("etcd rejoin"), "as root")
 
@@ -190,7 +190,7 @@ def replace_db1(new: Machine, issuer: Machine) -> None:
 def advises_only_rejoin(host: Machine) -> None:
     """The lost machine had a member and an issuer, and one command brings both back."""
     host.run("etcdctl doctor > /root/advice || true")
-    for text in ("The issuer on db1", "--can-issue", "etcd rejoin TOKEN"):
+    for text in ("The issuer on db1", "--can-issue", "etcd rejoin -"):
         host.run(f"grep -F -e '{text}' /root/advice")
     host.fails("grep -F 'etcd join' /root/advice")
 

@@ -94,7 +94,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
                  machine the CA keys too, run {} on the issuer's machine, and then `{}` on this \
                  machine",
                 CertTask::ADD_ISSUER.elsewhere(layout.dir()),
-                CertTask::Join { token: "TOKEN" }.command(layout.dir())
+                CertTask::JOIN.command(layout.dir())
             )));
         }
     }

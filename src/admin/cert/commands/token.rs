@@ -80,7 +80,9 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         }
         ["revoke", id] => {
             args.warn_of(FLAGS, "on `revoke`");
-            revoke(args, context, id)
+            // Whoever passes the token itself must not get it back in an error message.
+            let token = Token::parse(id).ok();
+            revoke(args, context, token.as_ref().map_or(id, |token| &token.id))
         }
         _ => {
             let hint = "specify a subcommand: etcd cert token create|list|revoke ID";
@@ -176,7 +178,7 @@ fn describe(token: &Token, record: &Record, installation: &Installation) -> Repo
     let expires = record.expires;
     let mut report = Report::default();
     report.say(&text);
-    report.set("token", text.clone().into());
+    report.set("token", text.into());
     report.set("id", id.clone().into());
     report.set("role", role.as_str().into());
     report.set("name", record.name.clone().into());
@@ -196,7 +198,10 @@ fn describe(token: &Token, record: &Record, installation: &Installation) -> Repo
     let now = if installation.is_packaged() && role == Role::Member { " --now" } else { "" };
     let start = Advice::StartIssuer { listen: None }.instruction(installation);
     report.note_next(&[
-        format!("on the new machine:  {}{now}", CertTask::Join { token: &text }.without_dir()),
+        format!(
+            "enter the token on the new machine:  {}{now}",
+            CertTask::JOIN.without_dir()
+        ),
         format!(
             "the issuer must be reachable from the new machine at {}; if the issuer is not \
              running, {start}",

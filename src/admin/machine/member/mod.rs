@@ -83,7 +83,7 @@ impl<'a> Member<'a> {
             None if force => {
                 return Err(CommandError::Usage(
                     "--force takes this machine out of its current cluster, and needs a token \
-                     from the cluster that you want to join"
+                     from the cluster that you want to join; add `-` to enter the token"
                         .to_owned(),
                 ));
             }

@@ -36,10 +36,10 @@ pub struct Unfinished(&'static str);
 
 impl Unfinished {
     const INIT: Self = Self("`etcd init`");
-    const JOIN: Self = Self("`etcd join TOKEN`");
+    const JOIN: Self = Self("`etcd join`");
     pub(crate) const ABORT: Self = Self("`etcd cert transition abort`");
     /// For a takeover that has not come to the files.
-    pub(crate) const TAKEOVER: Self = Self("`etcd init` or `etcd join TOKEN`");
+    pub(crate) const TAKEOVER: Self = Self("`etcd init` or `etcd join`");
     /// A drop-in of 1.0.0 or earlier does not tell.
     const ANY: Self = Self("`etcd init`, `etcd join` or `etcd cert transition abort`");
 

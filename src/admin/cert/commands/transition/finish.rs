@@ -99,7 +99,7 @@ fn check_ready(local: &Local, overview: &Overview) -> Result<(), CommandError> {
             .find(|host| !certificate.is_for(host))?;
         Some(format!(
             "the peer certificate of {name} is not valid for {host}; run `etcd cert renew peer --san \
-             {host}` there if it has the CA keys, and otherwise `etcd join TOKEN --san {host}`"
+             {host}` there if it has the CA keys, and otherwise `etcd join --san {host}`"
         ))
     };
     let mut obstacles = Vec::from_iter(overview.members.iter().filter_map(obstacle));

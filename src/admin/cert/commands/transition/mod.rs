@@ -90,8 +90,8 @@ impl Local {
         let own = certificates_in(&self.layout.ca(Side::Peer)).into_iter().next();
         own.is_none_or(|ca| ca.subject != progress.peer_ca).then(|| {
             format!(
-                "{} has CAs of its own; run `etcd cert transition abort` there, and then `etcd join \
-                 TOKEN` with a token from this machine's CAs",
+                "{} has CAs of its own; run `etcd cert transition abort` there, and then `etcd \
+                 join` with a token from this machine's CAs",
                 member.name
             )
         })

@@ -1,5 +1,7 @@
 //! What a token allows, when it is spent, and how it is taken back.
 
+pub(super) mod secrets;
+
 use std::fs;
 use std::process::Command;
 
