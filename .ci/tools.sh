@@ -81,11 +81,12 @@ need_component() { # SUBCOMMAND COMPONENT
 
 # A test that lacks one of these reports its own skip.
 get_test_tools() {
-  local nss=()
-  compgen -G '/usr/lib/*/libcurl-nss.so.4' >/dev/null || nss+=(libcurl3-nss:libcurl3-nss)
-  dpkg-query --status nss-plugin-pem >/dev/null 2>&1 || nss+=(nss-plugin-pem:nss-plugin-pem)
+  local curls=()
+  compgen -G '/usr/lib/*/libcurl-nss.so.4' >/dev/null || curls+=(libcurl3-nss:libcurl3-nss)
+  compgen -G '/usr/lib/*/libcurl-gnutls.so.4' >/dev/null || curls+=(libcurl3-gnutls:libcurl3-gnutls)
+  dpkg-query --status nss-plugin-pem >/dev/null 2>&1 || curls+=(nss-plugin-pem:nss-plugin-pem)
   apt_install unshare:util-linux ip:iproute2 openssl:openssl curl:curl systemd-analyze:systemd python3:python3 \
-    mkfs.ext4:e2fsprogs "${nss[@]}"
+    mkfs.ext4:e2fsprogs "${curls[@]}"
 }
 
 get_reference() {

@@ -7,9 +7,9 @@ use zeroize::Zeroizing;
 
 use etcd_base::files::parent;
 use etcd_pki::certs::{
-    Action, Ca, Cas, CertError, CertificateInfo, Files, Key, KeyType, Layout, Leaf, New, Owner,
-    Pki, Present, Purpose, Reason, Secret, Step, TrustState, Verdict, Wanted, certificates_in,
-    make_dir, read, verdict, write_all,
+    Action, Ca, Cas, CertError, CertificateInfo, Chains, Files, Key, KeyType, Layout, Leaf, New,
+    Owner, Pki, Present, Purpose, Reason, Secret, Step, TrustState, Verdict, Wanted,
+    certificates_in, make_dir, read, verdict, write_all,
 };
 use etcd_pki::issuer::{EnrolClient, IssuerAddress, IssuerError};
 
@@ -106,6 +106,7 @@ impl Renewal<'_> {
     fn judge(&self, files: &Files, wanted: &Wanted) -> Result<Verdict, CertError> {
         let has_key = read(&files.key)?.map(Zeroizing::new).is_some();
         let mut present = Present::read(files);
+        let mut wanted = wanted.clone();
         let dir = match self.signer {
             Signer::Local { pki, .. } => pki.layout().clone(),
             Signer::Remote { .. } | Signer::Secret { .. } => Layout::around(&files.certificate),
@@ -113,8 +114,9 @@ impl Renewal<'_> {
         // Beside an issuer's directory nothing is renewed without its key, so only the dates count.
         if !has_key && dir.is_separated() {
             present = present.or_key_elsewhere();
+            wanted.chains = Chains::default();
         }
-        Ok(verdict(&present, wanted, &self.trust, self.now.as_secs().cast_signed()))
+        Ok(verdict(&present, &wanted, &self.trust, self.now.as_secs().cast_signed()))
     }
 
     /// What to do instead, if this signer does not replace a certificate for this reason.

@@ -209,14 +209,15 @@ impl Renewer {
     }
 
     fn wanted(&self) -> Wanted {
+        let chains = self.last_poll.chains.lock().clone();
         if self.files != Layout::around(&self.files.certificate).pair(Purpose::Server, "") {
-            return Wanted::default();
+            return Wanted { chains, ..Wanted::default() };
         }
         let mut wanted = self.last_poll.server_names.lock().wanted();
         wanted
             .removed_hosts
             .retain(|host| !self.own_hosts.iter().any(|own| own.eq_ignore_ascii_case(host)));
-        wanted
+        Wanted { chains, ..wanted }
     }
 
     /// Without the CRLs: a server can do nothing about a revocation.

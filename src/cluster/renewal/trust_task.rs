@@ -15,7 +15,7 @@ use etcd_base::types::url::Url;
 use etcd_config::Config;
 use etcd_consensus::Node;
 use etcd_net::transport::Credentials;
-use etcd_pki::certs::{Layout, Purpose, ServerNames, Side, certificates_in};
+use etcd_pki::certs::{Chains, Layout, Purpose, ServerNames, Side, certificates_in};
 use etcd_pki::issuer::{IssuerAddress, IssuerError, PORT};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -26,6 +26,7 @@ pub struct LastPoll {
     /// For each issuer, why it could not be used; `None` if it responded.
     errors: Arc<Mutex<HashMap<Url, Option<String>>>>,
     pub(super) server_names: Arc<Mutex<ServerNames>>,
+    pub(super) chains: Arc<Mutex<Chains>>,
 }
 
 impl LastPoll {
@@ -165,6 +166,7 @@ impl Follower {
             poll.responses.extend(found.responses.into_iter().filter(|(_, one)| one.is_ok()));
         }
         self.show(&poll, known.is_optional(&self.updater.layout));
+        *self.last_poll.chains.lock() = poll.chains();
         if poll.reached().is_empty() {
             return Ok(false);
         }

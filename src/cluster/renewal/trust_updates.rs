@@ -11,8 +11,8 @@ use etcd_base::types::hex::hex;
 use etcd_base::types::url::Url;
 use etcd_net::transport::Credentials;
 use etcd_pki::certs::{
-    Cas, CertError, Files, Layout, New, Owner, RevocationList, ServerNames, Side, certificates_in,
-    lock_dir, write_all,
+    Cas, CertError, Chains, Files, Layout, New, Owner, RevocationList, ServerNames, Side,
+    certificates_in, lock_dir, write_all,
 };
 use etcd_pki::issuer::{
     IssuerAddress, IssuerError, MAX_OLD_CLIENTS, MAX_STORED, Trust, follow, parse_issuers,
@@ -179,6 +179,11 @@ impl Poll {
             names.merge(&response.server_names);
         }
         names
+    }
+
+    /// What the issuer that would renew a certificate now puts after it.
+    pub fn chains(&self) -> Chains {
+        self.reached().first().map(|(_, one)| Chains::from_pem(&one.chains)).unwrap_or_default()
     }
 
     /// The serial numbers on the CRLs of the trust bundles that were sent.

@@ -8,7 +8,7 @@ use rcgen::{
 };
 use time::OffsetDateTime;
 
-use super::key::Secret;
+use super::key::{KeyType, Secret};
 use super::{CertError, CertificateInfo};
 use etcd_base::types::certificate::name_of;
 use etcd_base::types::hash::sha1;
@@ -97,6 +97,10 @@ impl Leaf {
         params.serial_number = Some(serial(key, self.validity));
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        if KeyType::is_rsa(&key.subject_public_key_info()) {
+            // NSS requires this of an RSA server, whichever key exchange is used.
+            params.key_usages.push(KeyUsagePurpose::KeyEncipherment);
+        }
         params.extended_key_usages = match self.purpose {
             Purpose::Server => vec![ExtendedKeyUsagePurpose::ServerAuth],
             Purpose::Client => vec![ExtendedKeyUsagePurpose::ClientAuth],

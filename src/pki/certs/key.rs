@@ -69,6 +69,11 @@ impl KeyType {
         requested.filter(|requested| requested.name() != kept.name()).unwrap_or(kept)
     }
 
+    /// Whether a `SubjectPublicKeyInfo` in DER holds an RSA key.
+    pub(super) fn is_rsa(spki: &[u8]) -> bool {
+        matches!(Self::succeeding(spki), Self::Rsa(_))
+    }
+
     /// An RSA key is succeeded by one of its size, and any other key by one of the default type.
     fn succeeding(spki: &[u8]) -> Self {
         let Ok((_, info)) = SubjectPublicKeyInfo::from_der(spki) else { return Self::default() };

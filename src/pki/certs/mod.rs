@@ -3,6 +3,7 @@
 
 mod auto;
 mod ca;
+mod chains;
 mod crl_file;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
@@ -16,6 +17,7 @@ mod verdict;
 
 pub use auto::{Pair, ensure_self_signed};
 pub use ca::Ca;
+pub use chains::Chains;
 pub use crl_file::{RevocationList, Revoked};
 pub use issue::{Issued, Leaf, Purpose, Validity};
 pub use key::{Key, KeyType, Secret};

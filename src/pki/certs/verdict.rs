@@ -4,28 +4,32 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use super::{CertificateInfo, Files, Key, Layout, Leaf, Side, certificates_in};
+use super::{CertificateInfo, Chains, Files, Key, Layout, Leaf, Side, certificates_in};
 use etcd_base::types::schedule::BACKDATED;
 
 /// A certificate, and the public key of the private key beside it.
 #[derive(Clone, Debug, Default)]
 pub struct Present {
     pub certificate: Option<CertificateInfo>,
+    /// The CA certificates that follow it.
+    pub tail: Vec<CertificateInfo>,
     pub key: Option<Vec<u8>>,
 }
 
 impl Present {
     /// A file that cannot be read or parsed counts as missing.
     pub fn read(files: &Files) -> Self {
-        Self {
-            certificate: certificates_in(&files.certificate).into_iter().next(),
-            key: Key::read(&files.key).ok().flatten().map(|key| key.public().to_vec()),
-        }
+        let key = Key::read(&files.key).ok().flatten();
+        Self::of(certificates_in(&files.certificate), key.as_ref().map(Key::public))
     }
 
     pub fn from_pem(chain: &str, key: Option<&[u8]>) -> Self {
-        let chain = CertificateInfo::from_pem("", chain).unwrap_or_default();
-        Self { certificate: chain.into_iter().next(), key: key.map(<[u8]>::to_vec) }
+        Self::of(CertificateInfo::from_pem("", chain).unwrap_or_default(), key)
+    }
+
+    fn of(chain: Vec<CertificateInfo>, key: Option<&[u8]>) -> Self {
+        let mut chain = chain.into_iter();
+        Self { certificate: chain.next(), tail: chain.collect(), key: key.map(<[u8]>::to_vec) }
     }
 
     /// Takes a missing key to have been moved to the certificate's user.
@@ -47,6 +51,8 @@ pub struct Wanted {
     pub removed_hosts: Vec<String>,
     /// The latest expiry, as Unix time.
     pub until: Option<Duration>,
+    /// What the signer that would renew it issues now.
+    pub chains: Chains,
 }
 
 impl Wanted {
@@ -128,6 +134,7 @@ pub enum Reason {
     NotYetValid,
     TooLong,
     Due,
+    Outdated,
 }
 
 /// Continues a sentence whose subject is the certificate.
@@ -145,6 +152,7 @@ impl fmt::Display for Reason {
             Self::NotYetValid => out.write_str("is not valid yet"),
             Self::TooLong => out.write_str("is valid for longer than configured"),
             Self::Due => out.write_str("is due for renewal"),
+            Self::Outdated => out.write_str("has an outdated chain or key usage"),
         }
     }
 }
@@ -177,6 +185,7 @@ pub fn verdict(present: &Present, wanted: &Wanted, trust: &TrustState, now: i64)
         (now < info.not_before).then_some(Reason::NotYetValid),
         is_too_long.then_some(Reason::TooLong),
         (now >= until).then_some(Reason::Due),
+        wanted.chains.supersede(info, &present.tail).then_some(Reason::Outdated),
     ];
     reasons.into_iter().flatten().next().map_or(Verdict::Keep { until }, Verdict::Replace)
 }
@@ -224,6 +233,7 @@ mod tests {
                     ],
                     removed_hosts: vec![if has(5) { "old" } else { "db1" }.to_owned()],
                     until: Some(NOW + if has(6) { 89 } else { 90 } * DAY),
+                    chains: Chains::default(),
                 };
                 let expected = match days {
                     _ if has(0) => Some(Reason::Revoked),

@@ -65,6 +65,6 @@ fn is_good(pki: &Pki, files: &Files, leaf: &Leaf) -> Result<bool, CertError> {
     let now = pki.now().as_secs().cast_signed();
     let verdict = verdict(&Present::read(files), &Wanted::names_of(leaf), &pki.trust_state()?, now);
     // Its chain must have every trusted root, since callers pin any of them.
-    let tail = pki.own_tail(leaf.purpose.side())?;
+    let tail = pki.own_tail(leaf.purpose)?;
     Ok(verdict.is_keep() && read(&files.certificate)?.is_some_and(|chain| chain.ends_with(&tail)))
 }

@@ -1,14 +1,13 @@
 //! `--key-type`: RSA keys for clients that can use no others, and renewals that keep the type.
 
 use std::path::Path;
-use std::process::Command;
 
 use etcd::certs::{CertificateInfo, KeyType};
 
 use super::CertDir;
 use super::access::ctl;
 use super::enrol::{join, serve, token};
-use crate::support::allowed::skip;
+use super::tls_libraries::{self, NSS};
 use crate::support::command::CommandOutput;
 use crate::support::server::Kind;
 
@@ -89,18 +88,11 @@ fn an_issuer_renews_the_key_type_that_a_client_has_joined_with() {
 
 #[test]
 fn curl_with_nss_connects_after_the_command_of_the_manual() {
-    const MISSING: i32 = 125;
     let certs = CertDir::ready();
     let server = certs.server();
-    let curl = || {
-        let mut command = Command::new("python3");
-        command.args(["-c", include_str!("nss_curl.py"), &format!("{}/version", server.url())]);
-        command.args(["ca.crt", "clients/admin.crt", "clients/admin.key"].map(|it| certs.path(it)));
-        command.env("no_proxy", "*").output().ok().map(|output| CommandOutput::of(&output))
-    };
-    let Some(refused) = curl().filter(|output| output.code != Some(MISSING)) else {
-        return skip("there is no Python, or no libcurl with NSS and its module for PEM files");
-    };
+    let files = ["ca.crt", "clients/admin.crt", "clients/admin.key"].map(|name| certs.path(name));
+    let curl = || tls_libraries::curl(NSS, &server.url(), &files);
+    let Some(refused) = curl() else { return };
     assert_eq!(refused.code, Some(35), "NSS cannot use an ECDSA key");
     let manual = include_str!("../../../docs/runbooks/error-messages.md");
     assert!(manual.contains("`etcd cert renew admin --key-type rsa`"));

@@ -39,6 +39,7 @@ mod rotation;
 mod running_server;
 mod shared_list;
 mod successors;
+mod tls_libraries;
 mod tokens;
 mod total_loss;
 mod unattended;

@@ -17,7 +17,7 @@ use etcd_cluster::renewal::{Outcome, Poll, Renewal, Signer, TrustUpdater};
 use etcd_command::Command;
 use etcd_installation::{CertTask, RotationStep};
 use etcd_pki::certs::{
-    Action, Cas, CertError, CertificateInfo, Files, Layout, Pki, Reason, ServerNames, Step,
+    Action, Cas, CertError, CertificateInfo, Chains, Files, Layout, Pki, Reason, ServerNames, Step,
     TrustState, Verdict, Wanted, certificates_in,
 };
 use etcd_pki::issuer::{IssuerAddress, IssuerError, parse_issuers};
@@ -167,11 +167,12 @@ fn locally(
             CertTask::AddSharedName.command(pki.layout().dir())
         )));
     }
+    let chains = Chains::from_pem(&pki.tails()?);
     let signer = Signer::Local { pki, life };
     let renewal = Renewal { signer, trust: pki.trust_state()?, now: context.now, force };
     let mut results = Results::default();
     for (stem, files) in leaves {
-        let wanted = wanted(&stem, more.clone(), &names);
+        let wanted = wanted(&stem, more.clone(), &names, chains.clone());
         let is_live = |info: &CertificateInfo| {
             pki.purpose(info).is_ok_and(|purpose| purpose.is_some())
                 && !info.is_among(&renewal.trust.revoked)
@@ -228,7 +229,7 @@ fn by_issuer(
             }
             None => layout.current_cas(),
         };
-        let wanted = wanted(&stem, Vec::new(), &poll.server_names());
+        let wanted = wanted(&stem, Vec::new(), &poll.server_names(), poll.chains());
         if !results.ensure(&renewal, stem, &files, &wanted, args)? {
             results.report.code = 1;
         }
@@ -272,11 +273,11 @@ fn update_trust(layout: &Layout, known: &IssuerAddress) -> Result<(Poll, Action)
 
 /// A server's certificate also gets the cluster's names. Only a running member drops a removed one,
 /// since it knows its URLs.
-fn wanted(stem: &str, mut hosts: Vec<String>, names: &ServerNames) -> Wanted {
+fn wanted(stem: &str, mut hosts: Vec<String>, names: &ServerNames, chains: Chains) -> Wanted {
     if stem.ends_with("server") && !stem.starts_with("clients/") {
         names.add_to(&mut hosts);
     }
-    Wanted::hosts(hosts)
+    Wanted { chains, ..Wanted::hosts(hosts) }
 }
 
 /// What became of each certificate.

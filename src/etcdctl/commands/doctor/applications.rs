@@ -109,7 +109,7 @@ mod tests {
     fn a_certificate_is_reported_once_its_renewal_is_overdue() {
         const DAY: i64 = 86_400;
         let info = CertificateInfo { not_after: 90 * DAY, ..CertificateInfo::default() };
-        let present = Present { certificate: Some(info), key: None }.or_key_elsewhere();
+        let present = Present { certificate: Some(info), ..Present::default() }.or_key_elsewhere();
         let certificates = vec![Ok(("app.crt".to_owned(), present))];
         let codes = [1, 62, 64, 91].map(|day| {
             let mut report = Report::default();

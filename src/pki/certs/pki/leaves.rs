@@ -168,7 +168,7 @@ impl Pki {
         let side = leaf.purpose.side();
         let issued = self.ca(side)?.issue_for(&self.with_holder(leaf, key.public())?, key)?;
         self.record(&issued.certificate, replaced)?;
-        Ok((issued, self.tail(side)?))
+        Ok((issued, self.tail(leaf.purpose)?))
     }
 
     fn write_leaf(&self, files: &Files, issued: &Issued, tail: &str) -> Result<(), CertError> {
@@ -187,7 +187,7 @@ impl Pki {
         let leaf = self.with_holder(leaf, request.public())?;
         let (certificate, _) = self.ca(side)?.sign_request(&leaf, request)?;
         self.record(&certificate, replaced)?;
-        Ok(certificate + &self.tail(side)?)
+        Ok(certificate + &self.tail(leaf.purpose)?)
     }
 
     /// Reissues a certificate with a new key, the same subject and purpose, and its SANs plus
@@ -319,18 +319,12 @@ impl Pki {
         if let Some(dir) = files.certificate.parent() {
             self.make_own_dir(dir)?;
         }
-        let side = leaf.purpose.side();
         let (Issued { certificate, key, .. }, _) = self.issue(leaf, &Key::generate()?, None)?;
-        let chain = certificate + &self.own_tail(side)?;
+        let chain = certificate + &self.own_tail(leaf.purpose)?;
         write_all(&[
             New::private(&files.key, key.expose(), self.ca_owner),
             New::public(&files.certificate, &chain, self.ca_owner),
         ])
-    }
-
-    /// The CA chain, roots included, of the issuer service's own certificates.
-    pub(crate) fn own_tail(&self, side: Side) -> Result<String, CertError> {
-        Ok(self.tail(side)? + &self.roots()?)
     }
 
     /// Copies the root certificate to another PKI directory, and for a machine also the issuing CAs

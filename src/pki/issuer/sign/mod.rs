@@ -269,7 +269,8 @@ impl CsrSigner {
         let trust = if last { None } else { Some(trust(&pki, Role::Member)?) };
         let revocations = revocations(&pki, request.revocations_digest)?;
         let server_names = pki.server_names()?.to_message();
-        Ok(FollowAnswer { trust, issuers: self.issuers()?, revocations, server_names })
+        let chains = pki.tails()?;
+        Ok(FollowAnswer { trust, issuers: self.issuers()?, revocations, server_names, chains })
     }
 
     /// Issues a certificate for a new key to the holder of a valid certificate from this CA.

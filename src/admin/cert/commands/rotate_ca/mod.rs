@@ -51,9 +51,9 @@ clients get new certificates.
 
 `status` lists every certificate that new CAs renew. After a theft, review that list before `start`.
 
-Clients that know only the old root are not locked out: servers also present the new CA cross-signed by
-the old root, and each root signs the next, which works for six rotations. Where that does not help,
-`start` refuses and names the clients that would be locked out.",
+Clients that know only the old root are not locked out: each root cross-signs the next, and servers
+present those certificates too, which works for six rotations. Where that does not help, `start`
+refuses and names the clients that would be locked out.",
     example: "cert rotate-ca start
 cert rotate-ca status
 cert rotate-ca finish",

@@ -1,10 +1,11 @@
 //! Rotates the root and both issuing CAs without interrupting clients or members.
 //!
 //! New CAs are created beside the old ones. First all members trust both sets while the old one
-//! signs; then the new one signs; finally the old one is dropped. Each client CA is cross-signed by
-//! the other root, and servers send that certificate too, so a client that knows only one root can
-//! verify them in every phase. Each root also cross-signs its successor, which extends this over
-//! several rotations.
+//! signs; then the new one signs; finally the old one is dropped. Each root cross-signs its
+//! successor, and servers send those certificates too, so a client that knows only an old root can
+//! verify them in every phase and over several rotations.
+
+mod tail;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -153,30 +154,6 @@ impl Pki {
         Ok(out)
     }
 
-    /// The chain that follows a leaf in its file: its issuing CA, the root cross-signed by its
-    /// predecessor, and the issuing CA cross-signed by the other root.
-    ///
-    /// OpenSSL takes the first issuer that fits and never backtracks, so the first path must pass
-    /// through every root. If the old root could not sign the new one, the path to the old root
-    /// comes first during the rotation, because most clients know only that root.
-    pub fn tail(&self, side: Side) -> Result<String, CertError> {
-        let Some(signing) = self.hierarchies()?.into_iter().next() else {
-            return Ok(String::new());
-        };
-        let trusted = read_public(&signing.certificates.ca(side))?.unwrap_or_default();
-        let usual = trusted.split_inclusive(END).next().unwrap_or_default().to_owned();
-        if side == Side::Peer {
-            return Ok(usual);
-        }
-        let crossed = read_public(&signing.certificates.cross())?.unwrap_or_default();
-        let succession = read_public(&signing.keys.succession())?.unwrap_or_default();
-        Ok(match (succession.split_inclusive(END).next(), self.trusted()?.phase) {
-            (Some(root), _) => usual + root + &crossed,
-            (None, Phase::Reissuing) => crossed + &usual,
-            (None, _) => usual + &crossed,
-        })
-    }
-
     /// Creates new CAs beside the current ones and trusts both. Fails if a key of the current CAs
     /// is offline, or if clients would be locked out.
     pub fn start_rotation(&self, life: Duration) -> Result<Trusted, CertError> {
@@ -218,12 +195,11 @@ impl Pki {
         made.ensure_cas(life, false)?;
         drop(made);
         let new_root = self.load(&new.root(), &new.root_key())?;
-        let known = |path: PathBuf| read_public(&path).map(Option::unwrap_or_default);
-        let succession = known(own.succession())?;
-        let crossed = self.cross(&new_root, own, Side::Client)? + &known(own.cross())?;
+        let succession = read_public(&own.succession())?.unwrap_or_default();
+        let crossed = self.cross(&new_root, own)?;
         write_all(&[New::private(&old.cross(), &crossed, self.ca_owner)])?;
         let former_roots: String = succession.split_inclusive(END).take(MAX_FORMER_ROOTS).collect();
-        let crossed = self.cross(&old_root, &new, Side::Client)? + &former_roots;
+        let crossed = self.cross(&old_root, &new)? + &former_roots;
         write_all(&[New::private(&new.cross(), &crossed, self.ca_owner)])?;
         if self.may_have_successors()? {
             let key = key_in(&new.root_key())?;
@@ -267,11 +243,14 @@ impl Pki {
         Ca::load(&what, &text, key_in(key)?)
     }
 
-    /// Cross-signs the client or peer CA (`side`) of the hierarchy `of` with the CA `root`.
-    fn cross(&self, root: &Ca, of: &Layout, side: Side) -> Result<String, CertError> {
-        let key = of.ca_key(side);
-        let ca = self.load(&of.ca(side), &key)?;
-        let validity = self.until(ca.until());
+    /// Cross-signs the client CA of the hierarchy `of` with the CA `root`. The copy is dated before
+    /// the original, which NSS would otherwise pass over.
+    fn cross(&self, root: &Ca, of: &Layout) -> Result<String, CertError> {
+        let key = of.ca_key(Side::Client);
+        let ca = self.load(&of.ca(Side::Client), &key)?;
+        let original = certificates_in(&of.ca(Side::Client)).first().map_or(0, |ca| ca.not_before);
+        let from = Duration::from_secs((original - 1).max(0).cast_unsigned());
+        let validity = Validity { from, ..self.until(ca.until()) };
         let crossed = root.subordinate(ca.name(), validity, key_in(&key)?)?;
         Ok(crossed.certificate().to_owned())
     }

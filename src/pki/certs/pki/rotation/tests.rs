@@ -63,7 +63,7 @@ fn rotation_trusts_both_hierarchies_until_it_ends() {
     // The server's certificate chain leads to both the old and the new root CA.
     let chain = info(&server.certificate);
     let issuers: Vec<_> = chain[1..].iter().map(|info| info.issuer.clone()).collect();
-    assert_eq!(issuers, [trusted(&pki)[0][0].clone(), old[0][0].clone(), old[0][0].clone()]);
+    assert_eq!(issuers, [trusted(&pki)[0][0].clone(), old[0][0].clone()]);
     assert_eq!(pki.end_rotation().unwrap(), Trusted { generation: 4, phase: Phase::Settled });
     pki.publish().unwrap();
     assert!(trusted(&pki).iter().zip(&old).all(|(new, old)| new.len() == 1 && new != old));
@@ -154,8 +154,11 @@ fn an_aborted_rotation_restores_the_old_cas() {
     assert_eq!(pki.sign_with(false).unwrap(), Trusted { generation: 4, phase: Phase::Trusting });
     assert_eq!(pki.outstanding().unwrap().len(), 1);
     pki.renew(&server, &[], None).unwrap();
-    // A client that knows only the new root can still verify the server.
-    assert_eq!(info(&server.certificate).len(), 3);
+    // A machine that has pinned the new root can still verify the issuer.
+    let own = CertificateInfo::from_pem("", &pki.own_tail(Purpose::Server).unwrap()).unwrap();
+    let [issuing, crossed, _, new_root] = own.as_slice() else { panic!("{own:?}") };
+    assert!(crossed.spki == issuing.spki && crossed.is_signed_by(new_root));
+    assert_eq!(info(&server.certificate)[1..], own[..1]);
     assert!(pki.outstanding().unwrap().is_empty());
     assert_eq!(pki.end_rotation().unwrap(), Trusted { generation: 5, phase: Phase::Settled });
     pki.publish().unwrap();

@@ -1,0 +1,158 @@
+//! NSS, GnuTLS and OpenSSL accept our server certificates, and those that they refuse are renewed.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use etcd::certs::{CertificateInfo, Layout, Lifetimes, Pki, Purpose, write_certificate};
+use etcd::types::clock::unix_time;
+use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, Issuer, KeyPair, KeyUsagePurpose};
+
+use super::load::{point_at, url};
+use super::{CertDir, enrol};
+use crate::support::allowed::skip;
+use crate::support::cluster::address;
+use crate::support::command::CommandOutput;
+use crate::support::server::{Kind, Server};
+use crate::support::wait::eventually;
+
+pub(super) const NSS: &str = "libcurl-nss.so.4";
+const LIBRARIES: [&str; 3] = [NSS, "libcurl-gnutls.so.4", "libcurl.so.4"];
+
+/// Gets `/version` through a build of libcurl; `None` if that is not installed. `files` are the CA,
+/// and optionally a client's certificate and key.
+pub(super) fn curl(library: &str, server: &str, files: &[PathBuf]) -> Option<CommandOutput> {
+    const MISSING: i32 = 125;
+    let mut command = Command::new("python3");
+    command.args(["-c", include_str!("libcurl.py"), library, &format!("{server}/version")]);
+    let output = command.args(files).env("no_proxy", "*").output().ok();
+    let output = output.filter(|output| output.status.code() != Some(MISSING));
+    if output.is_none() {
+        skip(
+            "there is no Python, or no libcurl with GnuTLS, or with NSS and its module for PEM files",
+        );
+    }
+    output.as_ref().map(CommandOutput::of)
+}
+
+/// Checks that each library verifies the directory's server certificate with each of `roots`.
+#[track_caller]
+fn all_connect(certs: &CertDir, roots: &[PathBuf], when: &str) {
+    let certificate = format!("--cert-file={}", certs.path("server.crt").display());
+    let key = format!("--key-file={}", certs.path("server.key").display());
+    let server = Server::start_with(&Kind::Ours, "https", &[&certificate, &key]);
+    for library in LIBRARIES {
+        for root in roots {
+            let output = curl(library, &server.url(), std::slice::from_ref(root));
+            let code = output.map_or(Some(0), |output| output.code);
+            assert_eq!(code, Some(0), "{library} with {} {when}", root.display());
+        }
+    }
+}
+
+fn open(certs: &CertDir) -> Pki {
+    Pki::open(Layout::of(&certs.path("")), unix_time()).unwrap()
+}
+
+/// Moves a rotation to its next phase, and has the server certificate issued in that phase.
+fn advance<T, E: std::fmt::Debug>(certs: &CertDir, step: impl FnOnce(&Pki) -> Result<T, E>) {
+    let pki = open(certs);
+    step(&pki).unwrap();
+    pki.publish().unwrap();
+    pki.renew(&pki.layout().pair(Purpose::Server, ""), &[], None).unwrap();
+}
+
+/// Copies `ca.crt`, as a client keeps it.
+fn keep_root(certs: &CertDir, name: &str) -> PathBuf {
+    let kept = certs.home.dir().join(name);
+    std::fs::copy(certs.path("ca.crt"), &kept).unwrap();
+    kept
+}
+
+fn leaf(path: &Path) -> CertificateInfo {
+    CertificateInfo::from_pem("", &std::fs::read_to_string(path).unwrap()).unwrap().remove(0)
+}
+
+/// Certifies the key of `STEM.crt` again, with `digitalSignature` alone, as 1.0.2 did.
+fn drop_key_encipherment(certs: &CertDir, stem: &str, ca: &str) {
+    let path = certs.path(&format!("{stem}.crt"));
+    let old = leaf(&path);
+    let key = |name: String| KeyPair::from_pem(&certs.read(&name)).unwrap();
+    let ca_certificate = certs.read(&format!("{ca}.crt"));
+    let issuer = Issuer::from_ca_cert_pem(&ca_certificate, key(format!("ca/{ca}.key"))).unwrap();
+    let mut params = CertificateParams::new(old.hosts).unwrap();
+    params.distinguished_name.push(rcgen::DnType::CommonName, old.common_name);
+    let epoch = rcgen::date_time_ymd(1970, 1, 1);
+    let moment = |seconds: i64| epoch + std::time::Duration::from_secs(seconds.cast_unsigned());
+    params.not_before = moment(old.not_before);
+    params.not_after = moment(old.not_after);
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    params.extended_key_usages.extend(old.serves.then_some(ExtendedKeyUsagePurpose::ServerAuth));
+    let signed = params.signed_by(&key(format!("{stem}.key")), &issuer).unwrap();
+    write_certificate(&path, &(signed.pem() + &ca_certificate)).unwrap();
+}
+
+/// Runs `etcd cert renew`, and returns those of the `stems` that it has replaced.
+fn renewed<'a>(certs: &CertDir, stems: &[&'a str]) -> Vec<&'a str> {
+    let serial = |stem: &str| leaf(&certs.path(&format!("{stem}.crt"))).serial;
+    let before: Vec<_> = stems.iter().map(|stem| (*stem, serial(stem))).collect();
+    certs.run(&["renew"]).good();
+    before.into_iter().filter(|(stem, old)| serial(stem) != *old).map(|(stem, _)| stem).collect()
+}
+
+#[test]
+fn rsa_server_certificates_are_accepted_and_those_without_key_encipherment_are_renewed_once() {
+    let certs = CertDir::new();
+    certs.run(&["init", "--key-type=rsa"]).good();
+    let roots = [certs.path("ca.crt")];
+    all_connect(&certs, &roots, "after init");
+    let stems = ["server", "peer", "clients/admin"];
+    for (stem, ca) in stems.into_iter().zip(["client-ca", "peer-ca", "client-ca"]) {
+        drop_key_encipherment(&certs, stem, ca);
+    }
+    assert_eq!(renewed(&certs, &stems), ["server", "peer"]);
+    assert_eq!(renewed(&certs, &stems), [""; 0]);
+}
+
+#[test]
+fn old_and_new_roots_verify_the_server_in_every_phase_of_two_rotations() {
+    let certs = CertDir::ready();
+    let mut roots = vec![keep_root(&certs, "first-root.crt")];
+    for new_root in ["second-root.crt", "third-root.crt"] {
+        let with_both = [roots.clone(), vec![certs.path("ca.crt")]].concat();
+        advance(&certs, |pki| pki.start_rotation(Lifetimes::default().ca));
+        all_connect(&certs, &with_both, "while `start` waits");
+        advance(&certs, |pki| pki.sign_with(true));
+        all_connect(&certs, &with_both, "after `start`");
+        let pki = open(&certs);
+        pki.end_rotation().unwrap();
+        pki.publish().unwrap();
+        drop(pki);
+        roots.push(keep_root(&certs, new_root));
+        all_connect(&certs, &roots, "after `finish`");
+        assert!(
+            certs.read("server.crt").ends_with(&open(&certs).tail(Purpose::Server).unwrap()),
+            "`finish` has changed the chain, so the certificate would be renewed again"
+        );
+    }
+}
+
+#[test]
+fn a_running_member_replaces_a_chain_with_two_copies_of_the_client_ca() {
+    let certs = CertDir::new();
+    let addresses = (address::reserve(), address::reserve());
+    let _member = enrol::found(&certs, addresses);
+    let issuer = enrol::serve(&certs, &["--endpoints", &url(addresses.0)]);
+    point_at(&certs, &issuer);
+    let pki = open(&certs);
+    pki.start_rotation(Lifetimes::default().ca).unwrap();
+    drop(pki);
+    // While `start` waited, 1.0.2 appended the client CA cross-signed by the new root.
+    let path = certs.path("server.crt");
+    let old = leaf(&path);
+    let copy = certs.read("ca/rotation/old/ca/client-ca-cross.crt");
+    write_certificate(&path, &(certs.read("server.crt") + &copy)).unwrap();
+    eventually("a new server certificate", || (leaf(&path) != old).then_some(()));
+    assert!(!certs.read("server.crt").contains(&copy));
+    assert_eq!(renewed(&certs, &["server", "peer"]), [""; 0]);
+}
