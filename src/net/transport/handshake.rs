@@ -8,7 +8,6 @@ use std::time::Duration;
 use rustls::{
     AlertDescription, CertificateError, Error as RustlsError, PeerIncompatible, PeerMisbehaved,
 };
-use tokio::io::AsyncWriteExt;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
@@ -30,8 +29,6 @@ use etcd_base::types::transition::Transition;
 const TLS_HANDSHAKE: u8 = 0x16;
 /// The start of the HTTP/2 connection preface, which no HTTP/1 method shares.
 const HTTP2: &[u8] = b"PRI ";
-const RESPONSE_TO_PLAINTEXT: &[u8] = b"HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain; \
-    charset=utf-8\r\nConnection: close\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Protocol {
@@ -124,9 +121,7 @@ pub(super) async fn negotiate(
             // Boxed, so that only a connection in its TLS handshake pays for this large future.
             Box::pin(encrypt(stream, remote, credentials)).await
         }
-        _ if !accepts.plain || transition == Some(Transition::Closed) => {
-            Err(refuse_plaintext(stream).await)
-        }
+        _ if !accepts.plain || transition == Some(Transition::Closed) => Err(plaintext()),
         None if is_tls(stream.first_bytes()) => Err(Rejected::new(
             "tls_on_plaintext",
             "client sent a TLS handshake to a plaintext listener; use http:// in the client's endpoint, \
@@ -145,13 +140,9 @@ fn by_first_bytes<S: tokio::io::AsyncRead + Unpin>(stream: &Prefixed<S>) -> Prot
     if stream.first_bytes().starts_with(HTTP2) { Protocol::Http2 } else { Protocol::Http1 }
 }
 
-async fn refuse_plaintext(mut stream: Prefixed<Stream>) -> Rejected {
-    let http2 = by_first_bytes(&stream) == Protocol::Http2;
-    if !http2 {
-        // Write errors do not matter: the client is refused either way.
-        let _ = stream.write_all(RESPONSE_TO_PLAINTEXT).await;
-        let _ = stream.shutdown().await;
-    }
+/// As in etcd, the client gets no response. Patroni, for one, tries its other endpoints only after
+/// a connection error.
+fn plaintext() -> Rejected {
     Rejected::new(
         "plaintext",
         "tls: first record does not look like a TLS handshake: client speaks plaintext to a TLS \

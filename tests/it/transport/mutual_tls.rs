@@ -12,7 +12,6 @@ use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use crate::support::http;
 use crate::support::pki::{Pki, valid};
 use crate::support::server::{Kind, Server};
 use crate::support::session::put_request;
@@ -80,12 +79,11 @@ async fn clients_refuse_a_server_they_cannot_trust() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn plaintext_on_a_tls_port_gets_a_400_and_a_log_line() {
+async fn plaintext_on_a_tls_port_gets_no_response_but_a_log_line() {
     let pki = Pki::new();
     let mut server = Server::start_tls(&Kind::Ours, &pki, &[]);
-    let response = http::request(server.address(), "GET", "/health");
-    assert_eq!(response.status, 400);
-    assert_eq!(response.body, "Client sent an HTTP request to an HTTPS server.\n");
+    let response = super::http1(TcpStream::connect(server.address()).await.unwrap()).await;
+    assert_eq!(response, "");
     server.wait_rejection("first record does not look like a TLS handshake");
     assert_eq!(try_put(server.url(), pki.client("ca.crt", Some("client"))).await, Ok(()));
 }

@@ -30,8 +30,7 @@ async fn plaintext_on_a_tls_port_is_refused_and_counted() {
     let pki = Fixture::new();
     let server = Server::start(pki.server()).await;
     let response = http1(TcpStream::connect(&server.address).await.unwrap()).await;
-    assert!(response.starts_with("HTTP/1.0 400 Bad Request\r\n"), "{response}");
-    assert!(response.ends_with("Client sent an HTTP request to an HTTPS server.\n"), "{response}");
+    assert_eq!(response, "");
     assert!(http2(TcpStream::connect(&server.address).await.unwrap()).await.is_err());
     while server.failures("plaintext") < 2 {
         tokio::task::yield_now().await;

@@ -137,7 +137,7 @@ def is_refused(lab: Lab, host: Machine, tls: ssl.SSLContext | None, port: int) -
             status = client.connection.getresponse().status
     except ERRORS:
         return
-    require(status == 400 and not tls, f"port {port} of {host.name} admits a client with the old settings")
+    raise Failure(f"port {port} of {host.name} responds with {status} to a client with the old settings")
 
 
 def enrol_writer(lab: Lab, name: str = "writer") -> None:

@@ -225,7 +225,7 @@ pub async fn speaks_plaintext(mut stream: TcpStream, timeout: Duration) -> bool 
         stream.write_all(b"GET /version HTTP/1.0\r\n\r\n").await?;
         let mut response = [0; 5];
         stream.read_exact(&mut response).await?;
-        // A TLS listener also responds to plaintext, but with status 400.
+        // Some TLS servers, such as nginx, respond to plaintext with status 400.
         let mut line = [0; 7];
         stream.read_exact(&mut line).await?;
         io::Result::Ok(&response == b"HTTP/" && !line.ends_with(b" 400"))
