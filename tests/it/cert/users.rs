@@ -277,16 +277,16 @@ fn a_file_of_users_keeps_those_of_the_package() {
         CommandOutput::of(&command.arg(certs.path("users.yaml")).output().unwrap())
     };
     apply("admin", "users: {web: []}").good();
-    apply("admin", "users: {admin: [root]}").good();
-    apply("root", "users: {}").good();
-    for text in ["users: {admin: []}", "users: {etcd-issuer: []}"] {
+    apply("admin", "users: {web: [], admin: [root]}").good();
+    apply("root", "users: {web: []}").good();
+    for text in ["users: {web: [], admin: []}", "users: {web: [], etcd-issuer: []}"] {
         let refused = apply("root", text);
         assert!(
             refused.code == Some(1) && refused.stderr.contains("Loss of access"),
             "{refused:?}"
         );
     }
-    assert_eq!(users.run("admin", "user list").good().stdout, "admin\netcd-issuer\nroot\n");
+    assert_eq!(users.run("admin", "user list").good().stdout, "admin\netcd-issuer\nroot\nweb\n");
     assert!(users.run("admin", "user get etcd-issuer").stdout.ends_with("Roles: etcd:join\n"));
 }
 

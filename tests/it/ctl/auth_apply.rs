@@ -9,6 +9,7 @@ use crate::support::cluster::{Cluster, Plan};
 use crate::support::command::{CommandOutput, TIMEOUTS, bare_etcdctl};
 use crate::support::pki::{Pki, valid};
 use crate::support::server::{Kind, Server};
+use crate::support::terminal::Terminal;
 use crate::support::wait::eventually;
 
 const DONE: &str = "Users and roles match the file, and authentication is enabled\n";
@@ -46,6 +47,10 @@ impl Caller {
 
     fn apply(&self, text: &str) -> CommandOutput {
         self.apply_with(text, "--yes")
+    }
+
+    fn apply_deleting(&self, text: &str) -> CommandOutput {
+        self.apply_with(text, "--accept-loss=access")
     }
 
     fn apply_with(&self, text: &str, flag: &str) -> CommandOutput {
@@ -87,14 +92,51 @@ fn users_and_roles_follow_the_file_and_those_made_by_hand_stay() {
 
         root.out("user grant-role carol reader");
         root.out("user grant-role root etcd:applied");
-        assert!(root.apply(SECOND).stdout.ends_with(DONE));
+        assert!(root.apply_deleting(SECOND).stdout.ends_with(DONE));
         assert_eq!(lines.map(|line| alice.may(line)), [false, false, true, false, false]);
         assert!(!alice.may("get motd") && !bob.may("get other"));
         assert!(alice.may("--user=carol:secret get other"));
 
-        assert_eq!(root.apply("users: {}").stdout, format!("User alice deleted\n{DONE}"));
+        assert_eq!(root.apply_deleting("users: {}").stdout, format!("User alice deleted\n{DONE}"));
         assert_eq!(root.out("user list"), "carol\nroot\n");
     }
+}
+
+#[test]
+fn deleting_the_users_of_an_earlier_file_needs_consent() {
+    let server = Server::start_with(&Kind::Ours, "http", &["--bcrypt-cost=4"]);
+    let root = Caller(server.url(), vec!["--user=root:secret".to_owned()]);
+    root.out("user add root:secret");
+    let file = server.home().join("users.yaml");
+    let apply = format!("auth apply {}", file.display());
+    // A file that deletes nobody needs no flag.
+    fs::write(&file, FIRST).unwrap();
+    root.out(&apply);
+    let status = root.out("auth status");
+
+    fs::write(&file, "{roles: {other: []}, users: {carol: [other]}}").unwrap();
+    for flag in ["", " --yes", " --dry-run", " --accept-loss=data"] {
+        let refused = root.run(&format!("{apply}{flag}"));
+        assert!(refused.code == Some(1) && refused.stdout.is_empty(), "{flag}: {refused:?}");
+        for text in ["deleted: alice, bob.", "--accept-loss=access"] {
+            assert!(refused.stderr.contains(text), "{flag}: {refused:?}");
+        }
+    }
+    let preview = root.out(&format!("{apply} --dry-run --accept-loss=access"));
+    assert!(preview.contains("delete the user alice"), "{preview}");
+    let program = Kind::Ours.program("etcdctl");
+    let line = format!("'{}' --endpoints={} {} {apply}", program.display(), root.0, root.1[0]);
+    let respond = |response| {
+        let mut terminal =
+            Terminal::start(&format!("{line} {}", TIMEOUTS.join(" ")), server.home());
+        terminal.wait("press Enter to stop:");
+        terminal.type_line(response);
+        terminal.end().1
+    };
+    assert_eq!(respond(""), Some(1));
+    assert_eq!(root.out("auth status"), status);
+    assert_eq!(respond("access"), Some(0));
+    assert_eq!(root.out("user list"), "carol\nroot\n");
 }
 
 #[test]
@@ -198,7 +240,7 @@ async fn a_file_is_applied_in_the_production_profile() {
     apply(FIRST);
     assert_eq!(apply(FIRST), DONE);
     assert_eq!(out(&root, "user get alice"), "User: alice\nRoles: etcd:applied reader shop\n");
-    apply("users: {}");
+    eventually("the users are deleted", || succeeded(root.apply_deleting("users: {}")));
     assert_eq!(out(&root, "user list"), before);
     assert_eq!(out(&application, "put k v"), "OK\n");
 }
@@ -214,17 +256,19 @@ fn an_administrator_hands_over_to_another_with_one_file() {
             root.run("user delete alice");
             root.out("user add alice:secret");
             let before = "{roles: {shop: []}, users: {alice: [root, shop], carol: [root]}}";
-            assert!(root.apply(before).stdout.ends_with(DONE));
+            assert!(root.apply_deleting(before).stdout.ends_with(DONE));
             let file = format!("{{roles: {{shop: []}}, users: {{bob: [root]{kept}}}}}");
             let mut ended = caller.apply(&file);
-            if kept.contains("alice") {
+            let is_demoted = kept.contains("alice");
+            if is_demoted || !kept.contains("carol") {
                 assert!(ended.code == Some(1) && ended.stdout.is_empty(), "{file}: {ended:?}");
-                assert!(ended.stderr.contains("Loss of access: this command logs in as alice"));
-                ended = caller.apply_with(&file, "--accept-loss=access");
+                let warns = ended.stderr.contains("Loss of access: this command logs in as alice");
+                assert_eq!(warns, is_demoted, "{file}: {ended:?}");
+                ended = caller.apply_deleting(&file);
             }
             assert!(ended.code == Some(0) && ended.stdout.ends_with(DONE), "{file}: {ended:?}");
-            let left = if kept.contains("alice") { "" } else { "User alice deleted\n" };
-            assert_eq!(bob.apply(&file).stdout, format!("{left}{DONE}"));
+            let left = if is_demoted { "" } else { "User alice deleted\n" };
+            assert_eq!(bob.apply_deleting(&file).stdout, format!("{left}{DONE}"));
             assert_ne!(caller.run("user list").code, Some(0));
         }
     }

@@ -38,8 +38,9 @@ pub(crate) static COMMAND: Command = Command {
                   exactly the listed roles. New users log in by certificate, unless\n\
                   --password-dir has their password. Users that were in a previously applied file\n\
                   but are missing from this file are deleted, except root, the caller, and the\n\
-                  users that backup services and certificate issuers log in as. After an\n\
-                  interruption, run the command again.",
+                  users that backup services and certificate issuers log in as. Deleting needs\n\
+                  your consent, or --accept-loss=access. After an interruption, run the command\n\
+                  again.",
     example: "auth apply users.yaml",
     ..command(
         "auth apply",

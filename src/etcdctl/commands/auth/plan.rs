@@ -65,6 +65,14 @@ impl Task {
             }
         }
         self.list_user_changes(&mut plan);
+        let deleted = Vec::from_iter(self.deleted()).join(", ");
+        if !deleted.is_empty() {
+            let cause = format!(
+                "this file leaves out users of an earlier file, so they would be deleted: \
+                 {deleted}. To keep them, list all users in one file."
+            );
+            plan.harm(Harm::Access, Harm::Access.with_consent(&cause));
+        }
         for Need { user, role, client, .. } in self.working().filter(is_taken) {
             let cause = format!(
                 "{client} logs in as {user} and needs the role {role}, but the file does not \
