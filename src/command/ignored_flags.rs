@@ -47,7 +47,11 @@ const OFFLINE: [&str; 11] = [
 
 /// A command, some of its flags, and the flags of which they need one.
 const NEEDS: [(&str, &[&str], &[&str]); 2] = [
-    ("etcdctl undo", &["archive", "identity", "scratch-dir"], &["to-revision", "to-time"]),
+    (
+        "etcdctl undo",
+        &["archive", "identity", "scratch-dir"],
+        &["deletion", "to-revision", "to-time"],
+    ),
     ("etcdctl undo", &["identity", "scratch-dir"], &["archive"]),
 ];
 

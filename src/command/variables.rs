@@ -31,10 +31,11 @@ const OWN: [&str; 21] = [
 
 /// The flags that choose what is restored, or consent to a loss. A variable outlives the command
 /// that it was meant for, so theirs are refused.
-const COMMAND_LINE_ONLY: [&str; 13] = [
+const COMMAND_LINE_ONLY: [&str; 14] = [
     "accept-loss",
     "all-keys",
     "cluster-id",
+    "deletion",
     "drop-v2",
     "drop-v2-auth",
     "force",

@@ -1,5 +1,6 @@
 //! The settings and the client of a command that talks to servers.
 
+pub(crate) mod advised_flags;
 pub(crate) mod client_log;
 pub(crate) mod connection_hints;
 pub(crate) mod resume;

@@ -82,11 +82,29 @@ impl Undo {
         &self,
         range: &KeyRange,
         revision: i64,
+        visit: impl FnMut(KeyValue),
+    ) -> Result<(), UndoError> {
+        self.scan_pages(range, RangeRequest { revision, ..Default::default() }, visit).await
+    }
+
+    /// Reads the keys of a range without their values, each page at the newest revision.
+    pub(super) async fn scan_current_keys(
+        &self,
+        range: &KeyRange,
+        visit: impl FnMut(KeyValue),
+    ) -> Result<(), UndoError> {
+        self.scan_pages(range, RangeRequest { keys_only: true, ..Default::default() }, visit).await
+    }
+
+    async fn scan_pages(
+        &self,
+        range: &KeyRange,
+        options: RangeRequest,
         mut visit: impl FnMut(KeyValue),
     ) -> Result<(), UndoError> {
         let (key, range_end) = bounds(range);
         let limit = FIRST_PAGE_KEYS as i64;
-        let mut request = RangeRequest { key, range_end, revision, limit, ..Default::default() };
+        let mut request = RangeRequest { key, range_end, limit, ..options };
         loop {
             let page = match self.call(async || self.client.kv().range(request.clone()).await).await
             {

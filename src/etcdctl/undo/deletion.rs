@@ -1,4 +1,4 @@
-//! Finds the newest deletion in the cluster's history, with watches.
+//! Reads what one revision changed, from the cluster's history or an archive.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -9,19 +9,16 @@ use tokio::time::{Instant, timeout};
 use tonic::Status;
 
 use super::calls::{bounds, failed};
-use super::earlier::Earlier;
+use super::earlier::{self, Earlier, Effect};
 use super::{Origin, Undo, UndoError};
+use etcd_archive::history::{Source, Target};
 use etcd_base::types::etcd_error::EtcdError;
+use etcd_base::types::range::KeyRange;
 use etcd_net::client::watch::Watch;
-use etcd_proto::etcdserverpb::watch_create_request::FilterType;
 use etcd_proto::etcdserverpb::{StatusRequest, WatchCreateRequest, WatchResponse};
 use etcd_proto::mvccpb::event::EventType;
 use etcd_proto::mvccpb::{Event, KeyValue};
 
-/// A watch only reads forward, so the search starts this many revisions back, and multiplies that
-/// distance by [`GROWTH`] after each miss.
-const FIRST_WINDOW: i64 = 1_000;
-const GROWTH: i64 = 8;
 /// A server ignores progress requests until the watch has caught up, so they are repeated.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a watch may be silent, plus [`TIME_PER_REVISION`] for the history that it has to read.
@@ -29,14 +26,49 @@ const MIN_SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
 const TIME_PER_REVISION: Duration = Duration::from_millis(1);
 /// The watch ID of a response to a progress request.
 const ALL_WATCHERS: i64 = -1;
-const WHAT: &str = "read the history";
+pub(super) const WHAT: &str = "read the history";
 
-/// The newest revision with a deletion, and the cluster's newest revision.
-pub(super) async fn newest(undo: &Undo) -> Result<(Revision, i64), UndoError> {
-    check_version(undo).await?;
+/// The state before the revision `number`, which must have deleted a key of the range.
+pub(super) async fn before(
+    undo: &Undo,
+    number: i64,
+    archive: Option<&Source>,
+) -> Result<Earlier, UndoError> {
+    let earlier = if earlier::names_timeline(archive) || is_compacted(undo, number - 1).await? {
+        compare_states(undo, number, archive).await?
+    } else {
+        let newest = history_end(undo).await?;
+        if number > newest {
+            return Err(UndoError::Future { revision: number, newest });
+        }
+        read(undo, number, newest).await?.ok_or(UndoError::Overtaken)?.into_earlier(newest)
+    };
+    let has_deletion = earlier.only.iter().flatten().any(|(_, effect)| *effect == Effect::Deleted);
+    if has_deletion { Ok(earlier) } else { Err(UndoError::NoDeletionAt { revision: number }) }
+}
+
+async fn is_compacted(undo: &Undo, revision: i64) -> Result<bool, UndoError> {
     let newest = undo.header().await?.revision;
-    let revision = read(undo, find(undo, newest).await?, newest).await?;
-    Ok((revision.ok_or(UndoError::Overtaken)?, newest))
+    let one_key = KeyRange::Single(undo.range.start().clone());
+    match undo.scan(&one_key, revision.min(newest), drop).await {
+        Err(UndoError::Overtaken) => Ok(true),
+        result => result.map(|()| false),
+    }
+}
+
+/// Finds what a revision changed from the states before and after it, which an archive has too.
+async fn compare_states(
+    undo: &Undo,
+    number: i64,
+    archive: Option<&Source>,
+) -> Result<Earlier, UndoError> {
+    let before = earlier::at(undo, Target::Revision(number - 1), archive).await?;
+    let after = earlier::at(undo, Target::Revision(number), archive).await?.keys;
+    let deleted = before.keys.keys().filter(|key| !after.contains_key(*key));
+    let mut only: BTreeMap<_, _> = deleted.map(|key| (key.clone(), Effect::Deleted)).collect();
+    let written = after.into_iter().filter(|(_, pair)| pair.mod_revision == number);
+    only.extend(written.map(|(key, _)| (key, Effect::Written)));
+    Ok(Earlier { only: Some(only), ..before })
 }
 
 /// What one revision changed in the range.
@@ -55,8 +87,9 @@ pub(super) struct Step {
 impl Revision {
     /// The keys that it changed, as they were before it.
     pub(super) fn into_earlier(self, newest: i64) -> Earlier {
-        let origin = Origin::Deletion;
-        let only = Some(self.keys.keys().cloned().collect());
+        let origin = Origin::History;
+        let effect = |step: &Step| step.after.as_ref().map_or(Effect::Deleted, |_| Effect::Written);
+        let only = Some(self.keys.iter().map(|(key, step)| (key.clone(), effect(step))).collect());
         let keys = self.keys.into_iter().filter_map(|(key, step)| Some((key, step.before?)));
         let revision = self.number - 1;
         let keys = keys.collect();
@@ -64,7 +97,7 @@ impl Revision {
     }
 }
 
-/// Reads a revision that changed the range. `None` if it or the one before is compacted.
+/// Reads a revision up to `newest`. `None` if it or the one before is compacted.
 pub(super) async fn read(
     undo: &Undo,
     number: i64,
@@ -90,6 +123,12 @@ pub(super) async fn read(
     Ok(Some(revision))
 }
 
+/// The cluster's revision, if watches can tell when they have reached it.
+pub(super) async fn history_end(undo: &Undo) -> Result<i64, UndoError> {
+    check_version(undo).await?;
+    Ok(undo.header().await?.revision)
+}
+
 async fn check_version(undo: &Undo) -> Result<(), UndoError> {
     match undo.call(async || undo.client.maintenance().status(StatusRequest {}).await).await {
         Ok(status) if has_early_progress(&status.version) => {
@@ -107,62 +146,7 @@ fn has_early_progress(version: &str) -> bool {
     matches!(numbers[..], [3, 0..=3, _] | [3, 4, 0..=30] | [3, 5, 0..=12])
 }
 
-/// The newest revision up to `newest` that deleted a key of the range.
-async fn find(undo: &Undo, newest: i64) -> Result<i64, UndoError> {
-    // Undoing a revision needs the one before it, so the compacted revision itself is of no use.
-    let mut window = FIRST_WINDOW;
-    let mut compacted = 0;
-    while compacted < newest {
-        let start = newest.saturating_sub(window).max(compacted + 1);
-        let found = undo.retry(async || search(undo, start, newest).await).await;
-        match found.map_err(failed(WHAT))? {
-            // `start` may be the compacted revision, which only a watch from further back shows.
-            Found::Deletion(revision) if revision == start && start > compacted + 1 => window += 1,
-            Found::Deletion(revision) => return Ok(revision),
-            Found::Compaction(revision) => compacted = revision,
-            Found::Nothing if start == compacted + 1 => break,
-            Found::Nothing => window = window.saturating_mul(GROWTH),
-        }
-    }
-    Err(if compacted > 0 {
-        UndoError::NoDeletionSince { compacted }
-    } else {
-        UndoError::NeverDeleted
-    })
-}
-
-enum Found {
-    Deletion(i64),
-    Compaction(i64),
-    Nothing,
-}
-
-/// Searches the revisions `start..=end`.
-async fn search(undo: &Undo, start: i64, end: i64) -> Result<Found, Status> {
-    let filters = vec![FilterType::Noput.into()];
-    let create = WatchCreateRequest { start_revision: start, filters, ..Default::default() };
-    let mut watch = HistoryWatch::open(undo, create, end - start).await?;
-    let mut found = Found::Nothing;
-    loop {
-        let response = watch.next().await?;
-        if response.compact_revision > 0 {
-            return Ok(Found::Compaction(response.compact_revision));
-        }
-        for revision in response.events.iter().map(revision_of) {
-            if revision > end {
-                return Ok(found);
-            }
-            found = Found::Deletion(revision);
-        }
-        let reached = response.header.map_or(0, |header| header.revision);
-        if response.watch_id == ALL_WATCHERS && reached >= end {
-            return Ok(found);
-        }
-    }
-}
-
-/// The events of a revision that changed the range, with the previous values. `None` if it is
-/// compacted.
+/// The events of a revision in the range, with the previous values. `None` if it is compacted.
 async fn events_of(undo: &Undo, revision: i64, newest: i64) -> Result<Option<Vec<Event>>, Status> {
     let create =
         WatchCreateRequest { start_revision: revision, prev_kv: true, ..Default::default() };
@@ -174,19 +158,26 @@ async fn events_of(undo: &Undo, revision: i64, newest: i64) -> Result<Option<Vec
             return Ok(None);
         }
         let has_later = response.events.last().is_some_and(|last| revision_of(last) > revision);
+        let is_past = has_later || has_reached(&response, revision);
         events.extend(response.events.into_iter().filter(|event| revision_of(event) == revision));
-        if has_later || (!events.is_empty() && !response.fragment) {
+        if is_past || (!events.is_empty() && !response.fragment) {
             return Ok(Some(events));
         }
     }
 }
 
-fn revision_of(event: &Event) -> i64 {
+/// Whether the response tells that the watch has sent all events up to `revision`.
+pub(super) fn has_reached(response: &WatchResponse, revision: i64) -> bool {
+    let reached = response.header.as_ref().map_or(0, |header| header.revision);
+    response.watch_id == ALL_WATCHERS && reached >= revision
+}
+
+pub(super) fn revision_of(event: &Event) -> i64 {
     event.kv.as_ref().map_or(0, |pair| pair.mod_revision)
 }
 
 /// A watch of the range that keeps requesting progress.
-struct HistoryWatch {
+pub(super) struct HistoryWatch {
     watch: Watch,
     silence_timeout: Duration,
 }
@@ -194,7 +185,11 @@ struct HistoryWatch {
 impl HistoryWatch {
     /// Returns once the server has created the watch. `revisions` is the length of the history that
     /// the watch has to read.
-    async fn open(undo: &Undo, create: WatchCreateRequest, revisions: i64) -> Result<Self, Status> {
+    pub(super) async fn open(
+        undo: &Undo,
+        create: WatchCreateRequest,
+        revisions: i64,
+    ) -> Result<Self, Status> {
         let (key, range_end) = bounds(&undo.range);
         let create = WatchCreateRequest { key, range_end, fragment: true, ..create };
         let created = timeout(undo.timeout, async {
@@ -208,7 +203,7 @@ impl HistoryWatch {
         Ok(Self { watch, silence_timeout })
     }
 
-    async fn next(&mut self) -> Result<WatchResponse, Status> {
+    pub(super) async fn next(&mut self) -> Result<WatchResponse, Status> {
         let began = Instant::now();
         while began.elapsed() < self.silence_timeout {
             if let Ok(response) = timeout(PROGRESS_INTERVAL, self.watch.responses.message()).await {

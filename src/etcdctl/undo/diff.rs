@@ -1,7 +1,7 @@
 //! Compares the earlier state with the cluster's, key by key.
 
-use super::earlier::Earlier;
-use super::{Change, Origin, Plan, Reason, Undo, UndoError};
+use super::earlier::{Earlier, Effect};
+use super::{Change, Plan, Reason, Undo, UndoError};
 use etcd_base::types::range::{KeyRange, next_key};
 use etcd_proto::mvccpb::KeyValue;
 
@@ -20,7 +20,7 @@ pub(super) async fn plan(undo: &Undo, mut earlier: Earlier) -> Result<Plan, Undo
     let Earlier { origin, revision, point, .. } = earlier;
     let changes = Vec::new();
     let left = Vec::new();
-    let mut plan = Plan { origin, revision, point, undone_by: None, changes, left };
+    let mut plan = Plan { origin, revision, point, deletion: None, changes, left };
     for Candidate { mut change, lacks_only_lease, current_lease } in candidates {
         change.is_expired = ended.contains(&change.lease());
         if change.is_expired && lacks_only_lease {
@@ -43,16 +43,19 @@ pub(super) async fn plan(undo: &Undo, mut earlier: Earlier) -> Result<Plan, Undo
 /// The keys that differ, in order. Takes the keys out of `earlier`.
 async fn differences(undo: &Undo, earlier: &mut Earlier) -> Result<Vec<Candidate>, UndoError> {
     let mut keys = std::mem::take(&mut earlier.keys);
-    let range = match earlier.only.as_ref().and_then(|only| only.first().zip(only.last())) {
+    // All keys of the range help to tell whether an archive has the cluster's history.
+    let narrowed = earlier.only.as_ref().filter(|_| earlier.verify.is_none());
+    let range = match narrowed.and_then(|only| only.keys().next().zip(only.keys().next_back())) {
         Some((first, last)) => KeyRange::Between(first.clone(), next_key(last)),
         None => undo.range.clone(),
     };
+    let is_reverted = |key: &[u8]| earlier.only.as_ref().is_none_or(|only| only.contains_key(key));
     let mut found = Vec::new();
     let mut is_same_history = true;
     let compare = |current: KeyValue| {
-        if earlier.only.as_ref().is_none_or(|only| only.contains(&current.key)) {
-            let before = keys.remove(&current.key);
-            is_same_history &= can_follow(before.as_ref(), &current, earlier.revision);
+        let before = keys.remove(&current.key);
+        is_same_history &= can_follow(before.as_ref(), &current, earlier.revision);
+        if is_reverted(&current.key) {
             found.extend(difference(earlier, before, &current));
         }
     };
@@ -62,8 +65,10 @@ async fn differences(undo: &Undo, earlier: &mut Earlier) -> Result<Vec<Candidate
              restored or recreated";
         return Err(UndoError::OtherHistory { timeline, why });
     }
-    found.extend(keys.into_iter().map(|(key, before)| {
+    found.extend(keys.into_iter().filter(|(key, _)| is_reverted(key)).map(|(key, before)| {
+        let was_deleted_later = effect_on(earlier, &key) == Some(Effect::Written);
         let change = Change::new(key, Some(before), None);
+        let change = Change { is_conflict: was_deleted_later, ..change };
         Candidate { change, lacks_only_lease: false, current_lease: 0 }
     }));
     found.sort_by(|one, other| one.change.key.cmp(&other.change.key));
@@ -79,18 +84,23 @@ fn can_follow(before: Option<&KeyValue>, current: &KeyValue, revision: i64) -> b
         || before.is_some_and(|before| before.create_revision == current.create_revision)
 }
 
+/// What the reverted revision did to a key. `None` if all later revisions are reverted.
+fn effect_on(earlier: &Earlier, key: &[u8]) -> Option<Effect> {
+    earlier.only.as_ref()?.get(key).copied()
+}
+
 fn difference(
     earlier: &Earlier,
     before: Option<KeyValue>,
     current: &KeyValue,
 ) -> Option<Candidate> {
-    let is_conflict = match earlier.origin {
+    let reverted = earlier.revision + 1;
+    let is_conflict = match effect_on(earlier, &current.key) {
         // The key that the revision created is gone, and this is another one.
-        Origin::Deletion if before.is_none() && current.create_revision > earlier.revision + 1 => {
-            return None;
-        }
-        Origin::Deletion => current.mod_revision > earlier.revision + 1,
-        Origin::History | Origin::Archive => {
+        Some(_) if before.is_none() && current.create_revision != reverted => return None,
+        Some(Effect::Deleted) => true,
+        Some(Effect::Written) => current.mod_revision != reverted,
+        None => {
             before.as_ref().is_some_and(|before| before.create_revision != current.create_revision)
         }
     };

@@ -1,6 +1,6 @@
 //! Reads the keys as they were at a revision or time, from the cluster's history or an archive.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
@@ -15,8 +15,8 @@ pub(super) struct Earlier {
     pub(super) revision: i64,
     pub(super) point: Option<Point>,
     pub(super) keys: BTreeMap<Bytes, KeyValue>,
-    /// The keys to consider, if not all of the range.
-    pub(super) only: Option<BTreeSet<Bytes>>,
+    /// What the next revision did to its keys, if only that revision is reverted.
+    pub(super) only: Option<BTreeMap<Bytes, Effect>>,
     /// The cluster's revision to compare with.
     pub(super) newest: i64,
     /// The archive's timeline that `keys` come from, if it must be checked against the cluster's
@@ -24,14 +24,24 @@ pub(super) struct Earlier {
     pub(super) verify: Option<TimelineId>,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Effect {
+    Deleted,
+    Written,
+}
+
+/// A timeline that the user names may differ from the cluster's history, so it must be read from the
+/// archive.
+pub(super) fn names_timeline(archive: Option<&Source>) -> bool {
+    archive.is_some_and(|source| source.timeline.is_some())
+}
+
 pub(super) async fn at(
     undo: &Undo,
     target: Target,
     archive: Option<&Source>,
 ) -> Result<Earlier, UndoError> {
-    // A timeline that the user names may differ from the cluster's history, so it must be read from
-    // the archive.
-    let is_named = archive.is_some_and(|source| source.timeline.is_some());
+    let is_named = names_timeline(archive);
     if let (Target::Revision(revision), false) = (target, is_named) {
         match from_history(undo, revision).await? {
             Some(earlier) => return Ok(earlier),

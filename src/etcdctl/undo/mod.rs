@@ -8,7 +8,9 @@ mod deletion;
 mod diff;
 mod earlier;
 mod namespace;
+pub(crate) mod older;
 mod repetition;
+mod search;
 mod write;
 
 use std::time::Duration;
@@ -16,16 +18,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use tonic::Status;
 
+use self::earlier::Earlier;
 use etcd_archive::ArchiveError;
 use etcd_archive::history::{Point, Source, Target};
 use etcd_archive::names::TimelineId;
 use etcd_base::types::range::KeyRange;
-use etcd_base::types::shell::shell_word;
 use etcd_net::client::Client;
 use etcd_proto::mvccpb::KeyValue;
 
 pub(crate) use namespace::Namespace;
 pub(crate) use write::apply;
+
+const FROM_ARCHIVE: &str = "to go back further, find the deletion with `etcdctl archive history \
+    --prefix --deletions`, and pass --archive with --deletion";
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UndoError {
@@ -37,11 +42,22 @@ pub(crate) enum UndoError {
     NeverDeleted,
     #[error(
         "no key with this prefix was deleted after revision {compacted}, and the earlier history \
-         has been compacted; to go back further, pass --archive with --to-revision or --to-time"
+         has been compacted; {FROM_ARCHIVE}"
     )]
     NoDeletionSince { compacted: i64 },
     #[error(
-        "etcd {} does not report reliably how far back its history goes, so the newest deletion \
+        "nothing was restored, because every deleted key with this prefix had a lease that has \
+         ended; to undo the newest such deletion (revision {revision}), pass --restore-expired{}",
+        unsearched_history(*compacted)
+    )]
+    OnlyExpiries { revision: i64, compacted: i64 },
+    #[error(
+        "revision {revision} deleted no key with this prefix: check the prefix, or leave out \
+         --deletion and pass --dry-run to list the deletions"
+    )]
+    NoDeletionAt { revision: i64 },
+    #[error(
+        "etcd {} does not report reliably how far back its history goes, so a deletion \
          cannot be found: pass --to-revision",
         version.escape_debug()
     )]
@@ -49,7 +65,7 @@ pub(crate) enum UndoError {
     #[error(
         "cannot tell which deletion to undo: the newest deletion (revision {revision}) may \
          itself be the result of `etcdctl undo`, because many revisions before it revert each \
-         other: pass --to-revision"
+         other: pass --deletion or --to-revision"
     )]
     Alternating { revision: i64 },
     #[error(
@@ -73,12 +89,11 @@ pub(crate) enum UndoError {
     )]
     OtherHistory { timeline: TimelineId, why: &'static str },
     #[error(
-        "this would bring back the Kubernetes namespace {name} without its objects, and \
-         Kubernetes would delete it again: run `etcdctl undo {root} --kubernetes-namespace {name}`",
-        root = shell_word(root),
-        name = shell_word(name)
+        "this would bring back the Kubernetes namespace {} without its objects, and Kubernetes \
+         would delete it again",
+        .0.name.escape_debug()
     )]
-    OnlyNamespace { root: String, name: String },
+    OnlyNamespace(Namespace),
     #[error(
         "the cluster's history does not show when Kubernetes began to delete the namespace \
          {name:?}. Check the name and the prefix, or pass --to-time with a time before the deletion. \
@@ -90,6 +105,13 @@ pub(crate) enum UndoError {
          deleted: check the name and the prefix, or choose an earlier revision or time"
     )]
     NamespaceNotActive { name: String, revision: i64 },
+}
+
+fn unsearched_history(compacted: i64) -> String {
+    match compacted {
+        0 => String::new(),
+        _ => format!(". The history up to revision {compacted} has been compacted; {FROM_ARCHIVE}"),
+    }
 }
 
 /// The client and the options of an undo.
@@ -185,10 +207,30 @@ pub(crate) enum Reason {
 /// Where the earlier state is from.
 #[derive(Clone, Copy)]
 pub(crate) enum Origin {
-    /// The cluster's history, before the newest deletion.
-    Deletion,
     History,
     Archive,
+}
+
+/// What the operator wants to revert.
+#[derive(Clone, Copy)]
+pub(crate) enum Goal {
+    /// The newest deletion that is neither an expiry nor itself an undo.
+    NewestDeletion,
+    /// The deletion of this revision.
+    Deletion(i64),
+    /// All changes after this point.
+    Since(Target),
+}
+
+/// The deletion that a plan reverts.
+pub(crate) struct Chosen {
+    pub(crate) revision: i64,
+    /// Whether the operator gave the revision.
+    pub(crate) is_named: bool,
+    /// The number of newer deletions that were skipped as expiries.
+    pub(crate) expiries: usize,
+    /// A later revision whose deletions were taken for an earlier run of this undo.
+    pub(crate) undone_by: Option<i64>,
 }
 
 pub(crate) struct Plan {
@@ -197,8 +239,8 @@ pub(crate) struct Plan {
     pub(crate) revision: i64,
     /// That revision in the archive, if the archive was used.
     pub(crate) point: Option<Point>,
-    /// A later revision whose deletions were taken for an earlier run of this undo.
-    pub(crate) undone_by: Option<i64>,
+    /// `None` if all changes after `revision` are reverted.
+    pub(crate) deletion: Option<Chosen>,
     /// The changes to make. They are sorted by key, as is `left`.
     pub(crate) changes: Vec<Change>,
     pub(crate) left: Vec<(Bytes, Reason)>,
@@ -213,22 +255,38 @@ pub(crate) struct Applied {
     pub(crate) left: Vec<(Bytes, Reason)>,
 }
 
-/// Plans the changes that revert the keys to `target`. Without a target, plans to revert the newest
-/// deletion among them that is not itself an undo.
 pub(crate) async fn plan(
     undo: &Undo,
-    target: Option<Target>,
+    goal: Goal,
     archive: Option<&Source>,
 ) -> Result<Plan, UndoError> {
-    if let Some(target) = target {
-        return diff::plan(undo, earlier::at(undo, target, archive).await?).await;
+    match goal {
+        Goal::Since(target) => diff::plan(undo, earlier::at(undo, target, archive).await?).await,
+        Goal::Deletion(revision) => {
+            let chosen = Chosen { revision, is_named: true, expiries: 0, undone_by: None };
+            plan_deletion(undo, deletion::before(undo, revision, archive).await?, chosen).await
+        }
+        Goal::NewestDeletion => plan_newest_deletion(undo).await,
     }
-    let (last, newest) = deletion::newest(undo).await?;
+}
+
+async fn plan_newest_deletion(undo: &Undo) -> Result<Plan, UndoError> {
+    let newest = deletion::history_end(undo).await?;
+    let search::Newest { revision, expiries } = search::newest(undo, newest).await?;
+    let last = deletion::read(undo, revision, newest).await?.ok_or(UndoError::Overtaken)?;
     let mistake = repetition::undone_by(undo, &last, newest).await?;
     let undone_by = mistake.as_ref().map(|_| last.number);
-    let mut plan = diff::plan(undo, mistake.unwrap_or(last).into_earlier(newest)).await?;
-    if let Some(namespace) = plan.changes.iter().find_map(Namespace::terminating_after) {
-        return Err(namespace.into_advice());
+    let mistake = mistake.unwrap_or(last);
+    let chosen = Chosen { revision: mistake.number, is_named: false, expiries, undone_by };
+    plan_deletion(undo, mistake.into_earlier(newest), chosen).await
+}
+
+async fn plan_deletion(undo: &Undo, earlier: Earlier, chosen: Chosen) -> Result<Plan, UndoError> {
+    let mut plan = diff::plan(undo, earlier).await?;
+    let namespace =
+        |change: &Change| Namespace::terminating(&change.key, &change.wanted.as_ref()?.0);
+    if let Some(namespace) = plan.changes.iter().find_map(namespace) {
+        return Err(UndoError::OnlyNamespace(namespace));
     }
     // A transaction that also wrote keys is reverted at once, as far as the server's limits allow.
     if plan.changes.iter().any(|change| change.action() != Action::Recreate) {
@@ -241,5 +299,5 @@ pub(crate) async fn plan(
             smallest.is_first = true;
         }
     }
-    Ok(Plan { undone_by, ..plan })
+    Ok(Plan { deletion: Some(chosen), ..plan })
 }

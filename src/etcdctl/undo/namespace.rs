@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::{Change, Plan, Undo, UndoError, deletion, diff, earlier};
+use super::{Plan, Undo, UndoError, deletion, diff, earlier, search};
 use etcd_archive::history::{Source, Target};
 use etcd_base::types::range::KeyRange;
 use etcd_proto::mvccpb::KeyValue;
@@ -11,10 +11,11 @@ use etcd_proto::mvccpb::KeyValue;
 /// `status.phase` of a namespace that is being deleted, in protobuf and in JSON.
 const TERMINATING: [&[u8]; 2] = [b"\x0a\x0bTerminating", b"\"phase\":\"Terminating\""];
 
+#[derive(Debug)]
 pub(crate) struct Namespace {
     /// The API server's `--etcd-prefix`, with a slash at its end.
-    root: Bytes,
-    name: String,
+    pub(crate) root: Bytes,
+    pub(crate) name: String,
 }
 
 impl Namespace {
@@ -23,16 +24,10 @@ impl Namespace {
         Self { root, name: name.to_owned() }
     }
 
-    /// The namespace whose own key `change` would bring back as terminating, if it does.
-    pub(super) fn terminating_after(change: &Change) -> Option<Self> {
-        let (value, _) = change.wanted.as_ref()?;
-        let (root, name) = str::from_utf8(&change.key).ok()?.rsplit_once("/namespaces/")?;
-        (is_terminating(value) && !name.contains('/')).then(|| Self::new(root.as_bytes(), name))
-    }
-
-    pub(super) fn into_advice(self) -> UndoError {
-        let root = String::from_utf8_lossy(&self.root).into_owned();
-        UndoError::OnlyNamespace { root, name: self.name }
+    /// The namespace whose own key this is, if the value shows it as terminating.
+    pub(super) fn terminating(key: &[u8], value: &[u8]) -> Option<Self> {
+        let (root, name) = str::from_utf8(key).ok()?.rsplit_once("/namespaces/")?;
+        (!name.contains('/') && is_terminating(value)).then(|| Self::new(root.as_bytes(), name))
     }
 
     fn key(&self) -> Bytes {
@@ -89,8 +84,8 @@ impl Namespace {
         let mut found = read(revision).await?;
         // A finalizer may hold up the deletion, so that the key still exists.
         if found.as_ref().is_none_or(|pair| !is_terminating(&pair.value)) {
-            revision = match deletion::newest(&own).await {
-                Ok((deletion, _)) => deletion.number - 1,
+            revision = match search::newest(&own, deletion::history_end(&own).await?).await {
+                Ok(deletion) => deletion.revision - 1,
                 Err(UndoError::NeverDeleted | UndoError::NoDeletionSince { .. }) => {
                     return Err(unknown());
                 }

@@ -67,6 +67,28 @@ async fn a_compacted_revision_is_read_from_the_archive() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_compacted_deletion_is_read_from_the_archive() {
+    let cluster = single().await;
+    let archive = Archive::new();
+    let client = cluster.client(0);
+    put(&client, "/p/a", "1").await;
+    let mut agent = archive.agent(&endpoints(&cluster), &[]);
+    let written = put(&client, "/p/b", "1").await;
+    spoil(&cluster).await;
+    agent.wait_revision(written + 3);
+    agent.stop();
+    compact(&cluster).await;
+    assert_mentions(&fails(&mut undo(&cluster, &archive, &[])), &["--archive with --deletion"]);
+    let no_deletion = format!("--deletion={}", written + 2);
+    assert_mentions(&fails(&mut undo(&cluster, &archive, &[&no_deletion])), &["deleted no key"]);
+    let deletion = format!("--deletion={}", written + 1);
+    let printed = succeeds(&mut undo(&cluster, &archive, &[&deletion]));
+    assert_mentions(&printed, &["of the archive", "Changed 1 key."]);
+    assert_eq!(values(&cluster).await, "1 2 2 later");
+    assert_mentions(&fails(&mut undo(&cluster, &archive, &[&deletion])), &["nothing was restored"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_time_is_translated_by_the_archive() {
     let cluster = single().await;
     let archive = Archive::new();

@@ -5,7 +5,9 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 
-use crate::undo::{Action, Applied, Change, Origin, Plan, Reason};
+use super::advice::Advice;
+use crate::undo::older::{ListEnd, Older, OlderDeletion};
+use crate::undo::{Action, Applied, Change, Chosen, Origin, Plan, Reason};
 use etcd_archive::moment;
 use etcd_base::types::go_formats::quote;
 
@@ -16,6 +18,13 @@ const MAX_LISTED: usize = 20;
 pub(super) enum Style {
     Text { is_cut: bool },
     Json,
+}
+
+pub(super) struct Preview<'a> {
+    pub(super) prefix: &'a [u8],
+    pub(super) plan: &'a Plan,
+    pub(super) older: &'a Older,
+    pub(super) advice: &'a Advice<'a>,
 }
 
 /// Keys to which the same happens.
@@ -29,15 +38,16 @@ struct List<'a> {
 }
 
 impl Style {
-    pub(super) fn plan(self, prefix: &[u8], plan: &Plan) -> String {
+    pub(super) fn preview(self, preview: &Preview<'_>) -> String {
+        let Preview { prefix, plan, older, advice } = preview;
         let lists = changes(&plan.changes).into_iter().chain(left(&plan.left));
         let Self::Text { is_cut } = self else {
             let mut object = fields(lists);
             let source = if matches!(plan.origin, Origin::Archive) { "archive" } else { "cluster" };
             object.insert("source".into(), source.into());
             object.insert("revision".into(), plan.revision.into());
-            if let Some(revision) = plan.undone_by {
-                object.insert("undone_by".into(), revision.into());
+            if let Some(chosen) = &plan.deletion {
+                object.extend(deletion_fields(chosen, older, advice));
             }
             if let Some(point) = &plan.point {
                 object.insert("timeline".into(), point.timeline.to_string().into());
@@ -50,7 +60,9 @@ impl Style {
             (true, false) => "Nothing else to change.\n",
             (false, _) => "",
         };
-        format!("{}\n{}{end}", title(prefix, plan), text(lists, is_cut))
+        let skipped = plan.deletion.as_ref().map(skipped).unwrap_or_default();
+        let older = older_text(older, advice);
+        format!("{}\n{skipped}{}{end}{older}", title(prefix, plan), text(lists, is_cut))
     }
 
     pub(super) fn applied(self, applied: &Applied) -> String {
@@ -84,27 +96,81 @@ fn title(prefix: &[u8], plan: &Plan) -> String {
         [] => "all keys".to_owned(),
         prefix => format!("the prefix {}", quote(prefix)),
     };
-    let revision = plan.revision;
-    let time = plan.point.as_ref().map(|point| format!(" ({})", moment::display(point.time)));
     let source = match (plan.origin, &plan.point) {
-        (Origin::Deletion, _) => {
-            let title =
-                format!("Undo of revision {}, the newest deletion for {scope}", revision + 1);
-            let Some(later) = plan.undone_by else { return title };
-            return format!(
-                "{title}\nThe deletions of revision {later} were skipped, because they look \
-                 like the result of an earlier `etcdctl undo`. To undo those deletions \
-                 instead, pass --to-revision={}.",
-                later - 1
-            );
-        }
         (Origin::Archive, Some(point)) => format!("timeline {} of the archive", point.timeline),
         _ => "the cluster's history".to_owned(),
     };
+    match plan.deletion {
+        Some(Chosen { revision, is_named: false, .. }) => {
+            format!("Undo of revision {revision}, the newest deletion for {scope}")
+        }
+        Some(Chosen { revision, .. }) => {
+            format!("Undo of revision {revision} for {scope}, from {source}")
+        }
+        None => {
+            let time = plan.point.as_ref().map(|at| format!(" ({})", moment::display(at.time)));
+            let time = time.unwrap_or_default();
+            format!("Undo back to revision {}{time} for {scope}, from {source}", plan.revision)
+        }
+    }
+}
+
+/// The lines about the newer deletions that the undo passes over.
+fn skipped(chosen: &Chosen) -> String {
+    let expiries = match chosen.expiries {
+        0 => String::new(),
+        count => format!(
+            "Skipped {count} newer deletion{} of keys whose lease has ended (see \
+             --restore-expired).\n",
+            if count == 1 { "" } else { "s" }
+        ),
+    };
+    let Some(later) = chosen.undone_by else { return expiries };
     format!(
-        "Undo back to revision {revision}{} for {scope}, from {source}",
-        time.unwrap_or_default()
+        "{expiries}The deletions of revision {later} were skipped, because they look like the \
+         result of an earlier `etcdctl undo`. To undo those deletions instead, pass \
+         --deletion={later}.\n"
     )
+}
+
+fn older_text(older: &Older, advice: &Advice<'_>) -> String {
+    let entry = |deletion: &OlderDeletion| {
+        let others = match deletion.key_count - 1 {
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+        let key = quote(&deletion.first_key);
+        let command = advice.for_deletion(deletion);
+        format!("  Revision {} deleted {key}{others}:\n    {command}\n", deletion.revision)
+    };
+    let heading = if older.deletions.is_empty() { "" } else { "Older deletions:\n" };
+    let entries: String = older.deletions.iter().map(entry).collect();
+    let end = match older.end {
+        ListEnd::Complete => String::new(),
+        ListEnd::Full => "  To list more, add --dry-run to the oldest --deletion.\n".to_owned(),
+        ListEnd::Unsearched(revision) => {
+            format!("To also list the deletions up to revision {revision}, pass --dry-run.\n")
+        }
+    };
+    format!("{heading}{entries}{end}")
+}
+
+fn deletion_fields(chosen: &Chosen, older: &Older, advice: &Advice<'_>) -> Map<String, Value> {
+    let entry = |deletion: &OlderDeletion| {
+        json!({
+            "revision": deletion.revision,
+            "first_key": STANDARD.encode(&deletion.first_key),
+            "key_count": deletion.key_count,
+            "command": advice.for_deletion(deletion),
+        })
+    };
+    let mut object = Map::new();
+    object.insert("deletion".into(), chosen.revision.into());
+    object.insert("skipped_expiries".into(), chosen.expiries.into());
+    object.extend(chosen.undone_by.map(|revision| ("undone_by".into(), revision.into())));
+    object.insert("older_deletions".into(), older.deletions.iter().map(entry).collect());
+    object.insert("may_have_more".into(), (older.end != ListEnd::Complete).into());
+    object
 }
 
 fn changes(changes: &[Change]) -> [List<'_>; 5] {

@@ -1,6 +1,7 @@
 //! `etcdctl undo`.
 
 mod namespace;
+mod older;
 mod relay;
 mod repeated;
 
@@ -57,6 +58,14 @@ impl Tool {
         let ended = self.run(line);
         assert!(ended.code == Some(code) && ended.stderr.contains(text), "{line}: {ended:?}");
         ended
+    }
+
+    /// Runs an undo that must fail because it has nothing to do, and returns its preview.
+    fn restores_nothing(&self, line: &str) -> String {
+        let revision = self.revision();
+        let ended = self.refused(line, 1, "nothing was restored");
+        assert_eq!(self.revision(), revision, "{line}: {ended:?}");
+        ended.stdout
     }
 
     fn json(&self, line: &str) -> Value {
@@ -118,24 +127,25 @@ fn undo_a_deletion(tool: &Tool) {
     tool.txn(&["put /p/old 1", "put /p/a 1", "put /p/b 2", r#"put "/p/c\n\x1b" 3"#, "put /q 1"]);
     tool.ok("put /p/d 4");
     tool.ok("del /p/old");
+    tool.ok("put /p/old 2");
     let before = tool.state();
     let deletion = tool.txn(&["del /p/ --prefix"]);
     tool.txn(&["put /p/new 5", "del /q"]);
 
     let preview = format!(
-        "Undo of revision {deletion}, the newest deletion for the prefix \"/p/\"\nRecreate 4 keys:\n  \
-         \"/p/a\"\n  \"/p/b\"\n  \"/p/c\\n\\x1b\"\n  \"/p/d\"\n"
+        "Undo of revision {deletion}, the newest deletion for the prefix \"/p/\"\nRecreate 5 keys:\n  \
+         \"/p/a\"\n  \"/p/b\"\n  \"/p/c\\n\\x1b\"\n  \"/p/d\"\n  \"/p/old\"\n"
     );
     assert_eq!(tool.ok("undo /p/ --dry-run --yes"), preview);
     assert_eq!(tool.refused("undo /p/", 128, "pass --yes").stdout, preview);
     assert_eq!(tool.revision(), deletion + 1);
 
-    assert_eq!(tool.ok("undo /p/ --yes"), preview + "Changed 4 keys.\n");
+    assert_eq!(tool.ok("undo /p/ --yes"), preview + "Changed 5 keys.\n");
     let mut after = tool.state();
     assert_eq!(after.remove("/p/new"), Some(("5".to_owned(), 0)));
     assert_eq!(after, before);
     assert_eq!(tool.ok("get /q"), "");
-    assert!(tool.ok("undo /p/").ends_with("\nNothing to change.\n"));
+    assert!(tool.restores_nothing("undo /p/").ends_with("\nNothing to change.\n"));
 }
 
 fn undo_to_a_revision(tool: &Tool) {
@@ -184,7 +194,9 @@ fn undo_after_compactions(tool: &Tool) {
     tool.ok("put /p/b 2");
     tool.ok(&format!("compaction {target}"));
     assert!(tool.ok("undo /p/ --dry-run").contains("Recreate 1 key:\n  \"/p/a\"\n"));
+    tool.ok(&format!("undo /p/ --dry-run --deletion={deletion}"));
     tool.ok(&format!("compaction {deletion}"));
+    tool.refused(&format!("undo /p/ --yes --deletion={deletion}"), 1, "pass --archive");
     tool.refused("undo /p/ --yes", 1, &format!("was deleted after revision {deletion},"));
     tool.refused(&format!("undo /p/ --yes --to-revision={target}"), 1, "pass --archive");
     assert_eq!(tool.revision(), deletion + 1);
@@ -264,6 +276,7 @@ fn undo_works_on_real_etcd() {
         undo_after_compactions(&tool);
         undo_on_live_leases(&tool);
         repeated::undo_twice(&tool);
+        older::undo_three_deletions(&tool);
         undo_within_limits(&kind);
     }
 }
@@ -304,7 +317,7 @@ async fn undo_needs_only_the_prefix_in_the_production_profile() {
     holder.wait_line("the lock", |line| line.starts_with("/p/lock/").then_some(()));
     assert!(tool.ok("undo /p/ --yes").ends_with("Changed 2 keys.\n"));
     let undone = tool.revision();
-    assert!(tool.ok("undo /p/ --yes").ends_with("Nothing to change.\n"));
+    assert!(tool.restores_nothing("undo /p/ --yes").ends_with("Nothing to change.\n"));
     tool.refused(&format!("undo /p/ --yes --to-revision={target}"), 1, "did not revert 1 key");
     assert_eq!(tool.revision(), undone);
 }
@@ -331,8 +344,10 @@ async fn a_deletion_is_found_far_back_in_the_history() {
     for _ in 0..11 {
         futures::future::join_all((0..100).map(|_| put(&client, "/p/c", "2"))).await;
     }
-    tool.ok("undo --all-keys --yes");
+    let out = tool.ok("undo --all-keys --yes");
     assert_eq!(tool.values(), "b=1 c=2");
+    older::run_printed(&out, 0, "");
+    assert_eq!(tool.values(), "a=1 b=1 c=2");
 }
 
 #[test]
@@ -341,13 +356,15 @@ fn keys_whose_lease_has_ended_come_back_only_on_request() {
     let lease = tool.grant();
     tool.ok(&format!("put /p/a 1 --lease={lease}"));
     tool.ok(&format!("lease revoke {lease}"));
-    let out = tool.ok("undo /p/ --yes --force");
+    tool.refused("undo /p/ --yes --force", 1, "(revision 3), pass --restore-expired");
+    let out = tool.restores_nothing("undo /p/ --yes --force --deletion=3");
     assert!(out.contains("Leave 1 key whose lease has ended"), "{out}");
     assert_eq!(tool.values(), "");
     let out = tool.ok("undo /p/ --yes --restore-expired");
     assert!(out.contains("write 1 key without the lease"), "{out}");
     assert_eq!(tool.state()["/p/a"], ("1".to_owned(), 0));
-    assert!(tool.ok("undo /p/").ends_with("\"/p/\"\nNothing to change.\n"));
+    let out = tool.restores_nothing("undo /p/ --restore-expired");
+    assert!(out.ends_with("\"/p/\"\nNothing to change.\n"), "{out}");
 }
 
 #[test]
@@ -432,6 +449,10 @@ fn bad_arguments_are_refused() {
         ("undo /p/ --to-time=2020-01-01T00:00:00Z", 128, "--to-time needs --archive"),
         ("undo /p/ --to-revision=0", 128, "--to-revision"),
         ("undo /p/ --to-revision=9", 1, "the cluster is at revision 1"),
+        ("undo /p/ --deletion=0", 128, "--deletion takes the revision"),
+        ("undo /p/ --deletion=9", 1, "the cluster is at revision 1"),
+        ("undo /p/ --deletion=2 --to-revision=1", 128, "cannot be combined"),
+        ("undo /p/ --deletion=2 --kubernetes-namespace=a", 128, "cannot be combined"),
         ("undo /p/ --timeline=2", 128, "--timeline needs --archive"),
         ("undo /p/ -w table", 4, "not supported"),
     ] {

@@ -1,5 +1,6 @@
 //! `--kubernetes-namespace`, on keys that are laid out as the API server does it.
 
+use super::older::run_printed;
 use super::ours;
 
 const ACTIVE: &str = r#"{"phase":"Active"}"#;
@@ -24,17 +25,20 @@ fn a_namespace_returns_with_its_objects_and_nothing_else_changes() {
     ] {
         tool.ok(&line);
     }
-    tool.refused("undo /p/namespaces/shop --yes", 1, "undo /p/ --kubernetes-namespace shop`");
+    tool.refused("undo /p/namespaces/shop --yes", 1, "undo /p/ --kubernetes-namespace shop ");
     tool.refused(&format!("{UNDO} --to-revision=6"), 1, "already being deleted");
     tool.refused("undo /p/ --kubernetes-namespace=shop2 --yes", 1, "Check the name");
 
-    tool.ok(UNDO);
+    // The namespace is named among the older deletions, with the command for all its objects.
+    tool.ok("put /p/roles/shop2/reader 5");
+    tool.ok("del /p/roles/shop2/reader");
+    run_printed(&tool.ok("undo /p/ --dry-run --yes"), 0, "");
     let expected = format!(
         "deployments/shop/web=1 namespaces/shop={ACTIVE} namespaces/shop2={ACTIVE} \
          pods/shop/web-1=2 pods/shop2/other=4"
     );
     assert_eq!(tool.values(), expected);
-    assert!(tool.ok(UNDO).contains("Nothing to change"));
+    assert!(tool.restores_nothing(UNDO).contains("Nothing to change"));
 
     tool.ok(&format!("compaction {}", tool.revision()));
     tool.refused(UNDO, 1, "pass --archive");

@@ -1,16 +1,18 @@
 //! The same undo again, also after a quota has interrupted it.
 
+use serde_json::Value;
+
 use super::{Tool, ours};
 use crate::support::server::{Kind, Server};
 
-/// Runs an undo twice, and returns the values after it. The second run must write nothing.
+/// Runs an undo twice, and returns the values after it. The second run must write nothing, and fail.
 fn twice(tool: &Tool, flags: &str, code: i32) -> String {
     let line = format!("undo /p/ --yes {flags}");
     let first = tool.run(line.trim());
     let revision = tool.revision();
     let second = tool.run(line.trim());
-    assert_eq!([first.code, second.code], [Some(code); 2], "{first:?} {second:?}");
-    assert!(second.stdout.ends_with(" to change.\n"), "{second:?}");
+    assert_eq!([first.code, second.code], [Some(code), Some(1)], "{first:?} {second:?}");
+    assert!(second.stdout.contains(" to change.\n"), "{second:?}");
     assert_eq!(tool.revision(), revision, "{second:?}");
     tool.values()
 }
@@ -29,11 +31,13 @@ pub(super) fn undo_twice(tool: &Tool) {
         tool.txn(&rename);
         assert_eq!(twice(tool, "", 0), "a=1 b=1");
     }
-    let hint = format!("pass --to-revision={}.", tool.revision() - 1);
-    assert!(tool.ok("undo /p/").contains(&hint));
-    assert_eq!(tool.json("undo /p/ --dry-run")["plan"]["undone_by"], tool.revision());
+    let flag = format!("--deletion={}", tool.revision());
+    assert!(tool.restores_nothing("undo /p/").contains(&format!("pass {flag}.")));
+    assert!(tool.ok(&format!("undo /p/ --dry-run {flag}")).contains("Delete 1 key:\n  \"/p/a\""));
+    let preview: Value = tool.restores_nothing("undo /p/ --dry-run -w json").parse().unwrap();
+    assert_eq!(preview["plan"]["undone_by"], tool.revision());
     tool.ok("put /p/new 3");
-    assert_eq!(twice(tool, "--force", 0), "a=1 b=1 new=3");
+    assert_eq!(twice(tool, "--force", 1), "a=1 b=1 new=3");
 
     // Because of a conflict, this undo only deletes.
     reset(tool);
@@ -45,9 +49,9 @@ pub(super) fn undo_twice(tool: &Tool) {
     // So does this one, because of a lease that has ended.
     let lease = tool.grant();
     tool.ok(&format!("put /p/leased 1 --lease={lease}"));
-    tool.txn(&["del /p/leased", "put /p/new 1"]);
+    let deletion = tool.txn(&["del /p/leased", "put /p/new 1"]);
     tool.ok(&format!("lease revoke {lease}"));
-    assert_eq!(twice(tool, "", 0), "a=1 b=1");
+    assert_eq!(twice(tool, &format!("--deletion={deletion}"), 0), "a=1 b=1");
     assert_eq!(twice(tool, "--restore-expired", 0), "a=1 b=1 leased=1");
 
     let target = reset(tool);
