@@ -1,15 +1,14 @@
 //! Environment variables: `ETCD_` followed by the name of a flag.
 
-use std::collections::BTreeMap;
-
+use super::command_variables::is_in_arguments;
 use super::environment_file::{COMMENT, has_comment};
 use super::file::protections::{implied_by, intent};
-use super::load::Provenance;
+use super::load::{Launch, Provenance};
 use super::schema::Setting;
 use super::settings::process::General;
 use super::stack::{Entry, Origin};
 use super::value::Kind;
-use super::{invisible, settings};
+use super::{bitnami, invisible, settings};
 use etcd_base::args::suggest::nearest;
 
 #[derive(Debug, Default)]
@@ -22,22 +21,19 @@ pub(super) struct Environment {
     pub(super) unknown: Vec<String>,
 }
 
-/// Parses the variables that begin with `ETCD_`; an empty one counts as unset. `sources` has the
-/// file and line of the variables that a systemd unit sets.
-pub(super) fn parse(
-    variables: impl IntoIterator<Item = (String, String)>,
-    sources: &BTreeMap<String, String>,
-) -> Environment {
+/// Parses the variables that begin with `ETCD_`; an empty one counts as unset.
+pub(super) fn parse(launch: &Launch) -> Environment {
+    let sources = &launch.sources;
     let mut parsed = Environment::default();
-    let mut variables: Vec<_> =
-        variables.into_iter().filter(|(name, _)| name.starts_with("ETCD_")).collect();
+    let mut variables = launch.variables.clone();
+    variables.retain(|(name, _)| name.starts_with("ETCD_"));
     variables.sort();
     for (name, text) in variables {
         match settings::by_variable(&name) {
             Some((setting, _)) if setting.name == General::VERSION.name => {
                 parsed.warnings.push(format!("cannot set special environment variable {name}"));
             }
-            Some(_) if text.is_empty() => {}
+            _ if text.is_empty() => {}
             Some((setting, flag)) => {
                 let source = sources.get(&name).map(|source| format!("{name} in {source}"));
                 // For a variable from a unit's file, the reader of that file says so.
@@ -53,6 +49,7 @@ pub(super) fn parse(
                     }
                 }
             }
+            None if bitnami::is_known(&name) || is_for_command(launch, &name, &text) => {}
             None => {
                 parsed.unknown.push(unknown(&name));
                 parsed.warnings.extend(parsed.unknown.last().cloned());
@@ -74,6 +71,14 @@ impl Environment {
     }
 }
 
+/// Whether a variable that is no setting goes into the command line, or may do so.
+fn is_for_command(launch: &Launch, name: &str, value: &str) -> bool {
+    // The value of a misspelt setting, such as `true`, can be among the arguments by chance.
+    let may_be_misspelt = meant(name).is_some() && !value.trim_start().starts_with('-');
+    launch.command_variables.may_use(name)
+        || (!may_be_misspelt && is_in_arguments(value, &launch.args))
+}
+
 /// The flag that an unknown variable resembles.
 fn meant(name: &str) -> Option<&'static str> {
     let flag = name.strip_prefix("ETCD_")?.to_ascii_lowercase().replace('_', "-");
@@ -83,12 +88,15 @@ fn meant(name: &str) -> Option<&'static str> {
 
 /// Each unknown variable that resembles a security setting which is not set, and its right name.
 pub fn misspelt_protections<'a>(
-    variables: &'a [(String, String)],
+    launch: &'a Launch,
     provenance: &[Provenance],
 ) -> Vec<(&'a str, String)> {
     let is_set = |name| provenance.iter().any(|it| it.name == name && it.origin != "default");
-    let enabling = variables.iter().filter(|(_, value)| !matches!(value.as_str(), "" | "false"));
-    let unknown = enabling.filter(|(name, _)| settings::by_variable(name).is_none());
+    let enabling =
+        launch.variables.iter().filter(|(_, value)| !matches!(value.as_str(), "" | "false"));
+    let unknown = enabling.filter(|(name, value)| {
+        settings::by_variable(name).is_none() && !is_for_command(launch, name, value)
+    });
     let misspelt = unknown.filter_map(|(name, _)| {
         let flag = meant(name)?;
         let setting = intent("", flag)?.setting.name;
@@ -113,10 +121,8 @@ mod tests {
     use super::*;
 
     fn run(pairs: &[(&str, &str)]) -> Environment {
-        parse(
-            pairs.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())),
-            &BTreeMap::new(),
-        )
+        let variables = pairs.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned()));
+        parse(&Launch::new(&[], variables))
     }
 
     #[test]

@@ -1,11 +1,10 @@
 //! Fuzz targets for the configuration parsers.
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
 use super::settings::{self, auth, features, initial_cluster};
-use super::{MemberFile, env, environment_file, file, flags};
+use super::{Launch, MemberFile, env, environment_file, file, flags};
 use etcd_base::types::fuzz::Seed;
 use etcd_base::types::go_formats::syntax as go_syntax;
 
@@ -34,7 +33,7 @@ pub fn variables(bytes: &[u8]) {
     let pairs = text.split('\0').filter_map(|variable| variable.split_once('='));
     let pairs = pairs.map(|(name, text)| (name.to_owned(), text.to_owned()));
     let named = pairs.clone().filter(|(name, _)| name.starts_with("ETCD_")).count();
-    let found = env::parse(pairs, &BTreeMap::new());
+    let found = env::parse(&Launch::new(&[], pairs));
     // A comment in a value draws a warning, and may make the value invalid as well.
     let comments = found.warnings.iter().filter(|line| line.ends_with(environment_file::COMMENT));
     let messages = found.errors.len() + found.warnings.len() - comments.count();

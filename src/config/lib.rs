@@ -6,7 +6,8 @@
 //! for the default route, but writes nothing.
 //!
 //! It is deliberately more lenient than etcd, which
-//! * ignores all variables and other flags when it is given a file; here they override the file;
+//! * ignores all variables and other flags when it is given a file; here they override the file,
+//!   but a variable that weakens its TLS or leaves its data is an error;
 //! * exits when a variable and a flag set the same thing; here the flag wins;
 //! * silently ignores unknown and repeated keys; here they get a warning with their line, and a
 //!   misplaced or misspelt `client-cert-auth` never starts an open server;
@@ -17,7 +18,9 @@
 #[doc(hidden)]
 pub mod auth_file;
 mod backup_variables;
+mod bitnami;
 mod check;
+mod command_variables;
 mod data_dir;
 mod default_data_dir;
 mod derive;
@@ -58,7 +61,7 @@ pub use help::help;
 pub use load::{Checked, Loaded, Provenance, check_file};
 pub use settings::Config;
 pub use settings::audit::{Audit, AuditMode, AuditOutput};
-pub use settings::auth::{Auth, Jwt, Token};
+pub use settings::auth::{Auth, Jwt, RootPassword, Token};
 pub use settings::cipher_suites::SUPPORTED as SUPPORTED_SUITES;
 pub use settings::cluster::{Cluster, ClusterState};
 pub use settings::compaction::{AutoCompaction, CorruptionChecks, Retention};
@@ -67,15 +70,17 @@ pub use settings::encryption::{Encryption, KeySource};
 pub use settings::features::{Features, Gate};
 pub use settings::initial_cluster::{InitialMember, members as initial_members};
 pub use settings::logging::{Log, LogFormat, LogLevel, Tracing};
-#[doc(hidden)]
-pub use settings::masked_command_line;
 pub use settings::member::{Member, MetricsMode};
 pub use settings::process::{Hardening, LooseDirectories};
 pub use settings::statefulset::StatefulSet;
 pub use settings::tls::{Tls, TlsLimits, TlsVersion};
+#[doc(hidden)]
+pub use settings::{discovery::mask_discovery_url, masked_command_line};
 
 #[doc(hidden)]
 pub use backup_variables::unknown_backup_variables;
+#[doc(hidden)]
+pub use command_variables::CommandVariables;
 #[doc(hidden)]
 pub use discovery_service::NAME as DISCOVERY_SERVICE_NAME;
 #[doc(hidden)]

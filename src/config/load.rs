@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use super::check::{self, Diagnostics};
+use super::command_variables::CommandVariables;
 use super::data_dir::{Inspect, UNINSPECTED};
 use super::exit::{self, Exit};
 use super::flags::CommandLine;
@@ -13,8 +14,8 @@ use super::settings::process::General;
 use super::settings::{self, Config};
 use super::stack::{Entry, Layer, Stack};
 use super::{
-    default_data_dir, derive, discovery_service, env, file, flags, help, invisible, member_file,
-    overrides, pki, transition,
+    bitnami, default_data_dir, derive, discovery_service, env, file, flags, help, invisible,
+    member_file, overrides, pki, transition,
 };
 use etcd_base::args::secret;
 use etcd_base::types::phrase::Phrase;
@@ -92,6 +93,8 @@ pub struct Launch {
     pub variables: Vec<(String, String)>,
     /// `PATH:LINE` of each variable that a systemd unit or environment file sets.
     pub sources: BTreeMap<String, String>,
+    /// The variables that the commands of a systemd unit use.
+    pub command_variables: CommandVariables,
     /// Lines of environment files that systemd does not read as they were meant.
     pub warnings: Vec<String>,
     /// The server's working directory; empty for that of this process.
@@ -142,37 +145,31 @@ impl Launch {
         if service.is_some() {
             defaults.merge(discovery_service::defaults());
         }
-        let above = [environment.entries, flags].concat();
-        let of_file = defaults.with(&file.entries);
-        let all = of_file.with(&above);
+        let entries = [file.entries, environment.entries, flags].concat();
+        let all = defaults.with(&entries);
         if General::VERSION.get(&all) {
             let level = Member::extract(&all, &mut Vec::new()).emulated_version;
             return Err(Exit::success(exit::version(level)));
         }
-        let risky = overrides::find(&of_file, &all, &self.directory, inspect);
         let diagnostics = Diagnostics::new(
             [file.errors, environment.errors].concat(),
-            [
-                self.warnings.clone(),
-                file.ignored,
-                file.warnings,
-                environment.warnings,
-                warnings,
-                risky,
-            ]
-            .concat(),
+            [self.warnings.clone(), file.ignored, file.warnings, environment.warnings, warnings]
+                .concat(),
         );
-        let entries = [file.entries, above].concat();
-        let mut loaded = validate(defaults, &entries, diagnostics, Some(&self.directory), inspect)
-            .map_err(|mut diagnostics| {
+        let mut loaded = validate(defaults, &entries, diagnostics, Some(self), inspect).map_err(
+            |mut diagnostics| {
                 diagnostics.errors.extend(self.warnings.iter().cloned());
                 Exit::invalid(&diagnostics)
-            })?;
+            },
+        )?;
         let warning = transition::apply(&mut loaded.config, &self.directory)
             .map_err(|error| Exit::invalid(&Diagnostics::new(vec![error], Vec::new())))?;
         loaded.warnings.extend(warning);
         loaded.notes.splice(0..0, notes);
         loaded.config.member.discovery_only = service.is_some();
+        // The clients of the discovery service cannot log in.
+        loaded.config.auth.root_password =
+            bitnami::root_password(self).filter(|_| service.is_none());
         Ok(loaded)
     }
 
@@ -209,16 +206,17 @@ impl Launch {
         used.is_some() && used == std::fs::canonicalize(path).ok()
     }
 
-    /// A message for each variable that weakens the TLS settings of the file at `path`, or that
-    /// points the server away from that file's data.
+    /// The errors of [`Self::load`] about variables that would weaken the TLS settings of the file
+    /// at `path`, or point the server away from that file's data.
     pub fn risky_overrides(&self, path: &str, inspect: Inspect) -> Vec<String> {
-        let of_file = settings::defaults().with(&file::read(path).entries);
-        let all = of_file.with(&self.environment().entries).with(&self.flags());
-        overrides::find(&of_file, &all, &self.directory, inspect)
+        let entries = [file::read(path).entries, self.environment().entries, self.flags()].concat();
+        let mut stack = settings::defaults().with(&entries);
+        choose_data_dir(&mut stack, &self.directory, inspect, &mut Diagnostics::default());
+        overrides::find(&entries, &stack, &self.directory, inspect)
     }
 
     fn environment(&self) -> env::Environment {
-        env::parse(self.variables.iter().cloned(), &self.sources)
+        env::parse(self)
     }
 
     fn flags(&self) -> Vec<Entry> {
@@ -257,14 +255,15 @@ impl Default for Config {
 
 /// Merges the user's settings over the defaults in `stack`, derives the remaining values, and
 /// extracts and checks the configuration. `diagnostics` holds what parsing the sources reported.
-/// The member file is read only if the server's working `directory` is given.
+/// Without a `launch`, nothing is checked that depends on the server's machine or environment.
 fn validate(
     mut stack: Stack,
     entries: &[Entry],
     mut diagnostics: Diagnostics,
-    directory: Option<&Path>,
+    launch: Option<&Launch>,
     inspect: Inspect,
 ) -> Result<Loaded, Diagnostics> {
+    let directory = launch.map(|launch| launch.directory.as_path());
     // Any later message could repeat such a value.
     let secrets = misplaced_secrets(entries, directory.unwrap_or(Path::new("")));
     if !secrets.is_empty() {
@@ -272,19 +271,16 @@ fn validate(
     }
     stack.merge(entries.iter().cloned());
     let mut notes = overridden(&stack);
-    notes.extend(
-        directory.and_then(|directory| member_file::keep_data_dir(&mut stack, directory, inspect)),
-    );
-    match directory.map(|directory| {
-        default_data_dir::choose(&mut stack, directory, inspect, &mut diagnostics.warnings)
-    }) {
-        Some(Ok(note)) => notes.extend(note),
-        Some(Err(error)) => diagnostics.errors.push(error),
-        None => {}
+    if let Some(directory) = directory {
+        notes.extend(choose_data_dir(&mut stack, directory, inspect, &mut diagnostics));
+        diagnostics.errors.extend(overrides::find(entries, &stack, directory, inspect));
     }
     notes.extend(derive::derive(&mut stack, derive::default_host));
     let config = Config::extract(&stack, inspect, &mut diagnostics.errors);
     check::check(&stack, &config, &mut diagnostics);
+    if let Some(launch) = launch {
+        diagnostics.errors.extend(bitnami::errors(launch, &stack, &config, inspect));
+    }
     diagnostics.warnings.extend(settings::former::warnings(&stack, directory));
     diagnostics.errors.extend(check::alias_conflicts(entries));
     if !diagnostics.errors.is_empty() {
@@ -301,6 +297,21 @@ fn validate(
         })
     });
     Ok(Loaded { config, provenance: provenance.collect(), warnings: diagnostics.warnings, notes })
+}
+
+/// Sets the data directory from the member file or the image's default. Returns notes to log.
+fn choose_data_dir(
+    stack: &mut Stack,
+    directory: &Path,
+    inspect: Inspect,
+    diagnostics: &mut Diagnostics,
+) -> Vec<String> {
+    let mut notes = Vec::from_iter(member_file::keep_data_dir(stack, directory, inspect));
+    match default_data_dir::choose(stack, directory, inspect, &mut diagnostics.warnings) {
+        Ok(note) => notes.extend(bitnami::choose_data_dir(stack, inspect).or(note)),
+        Err(error) => diagnostics.errors.push(error),
+    }
+    notes
 }
 
 fn misplaced_secrets(entries: &[Entry], directory: &Path) -> Vec<String> {

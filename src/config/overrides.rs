@@ -1,6 +1,6 @@
 //! Finds environment variables that undo the file's TLS settings or point away from its data. etcd
 //! ignores variables when it has a file, so container images export defaults that were never meant
-//! to apply.
+//! to apply. Each is an error.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use super::data_dir::{Inspect, may_hold_data};
 use super::settings;
 use super::settings::member::Member;
 use super::settings::tls::{ClientTls, PeerTls, TlsFlags};
-use super::stack::{Layer, Stack};
+use super::stack::{Entry, Layer, Stack};
 use super::value::Kind;
 use etcd_base::types::url::{Scheme, Url};
 
@@ -26,16 +26,36 @@ const ALLOW_LISTS: [&str; 8] = [
     PeerTls::ALLOWED_HOSTNAME.name,
 ];
 
-/// Returns a message for each variable that weakens the file's TLS or points away from its data.
-/// `file` holds defaults and file, and `all` every layer. Relative paths start at `directory`.
-pub(super) fn find(file: &Stack, all: &Stack, directory: &Path, inspect: Inspect) -> Vec<String> {
-    let mut in_file = settings::effective(file);
-    in_file.retain(|(_, entry)| entry.origin.layer == Layer::File);
+/// Returns an error for each variable that weakens the file's TLS or points away from its data.
+/// `all` has the `entries` of every layer, and the data directory that the server would use.
+/// Relative paths start at `directory`.
+pub(super) fn find(
+    entries: &[Entry],
+    all: &Stack,
+    directory: &Path,
+    inspect: Inspect,
+) -> Vec<String> {
+    let of_layer = |layer| {
+        let mut stack = settings::defaults();
+        stack.merge(entries.iter().filter(|entry| entry.origin.layer == layer).cloned());
+        stack
+    };
+    let file = &of_layer(Layer::File);
+    let in_file = settings::effective(file);
+    if in_file.is_empty() {
+        return Vec::new();
+    }
+    let values = all.values();
     let mut messages = Vec::new();
-    for (setting, variable) in settings::effective(all) {
-        if variable.origin.layer != Layer::Environment || in_file.is_empty() {
+    for (setting, variable) in settings::effective(&of_layer(Layer::Environment)) {
+        // A flag with the variable's value counts too: the unit of CentOS passes variables on so.
+        if values.get(setting.name) != Some(&variable.value) {
             continue;
         }
+        let flag = all.origin(setting.name).filter(|origin| origin.layer == Layer::Flag);
+        let flag = flag.map(|origin| format!(" and the {origin}")).unwrap_or_default();
+        let cure =
+            format!("remove the variable{flag}; if you intend this change, make it in the file");
         let name = setting.name;
         let http_urls = Member::LISTEN_CLIENT_HTTP_URLS;
         // A new plaintext HTTP client port would bypass the TLS of `--listen-client-urls`.
@@ -46,10 +66,10 @@ pub(super) fn find(file: &Stack, all: &Stack, directory: &Path, inspect: Inspect
         {
             let [new, old] = [&variable, overridden]
                 .map(|entry| format!("{} ({})", settings::display(entry), entry.origin));
-            messages
-                .push(format!("{name}: {new} overrides {old} and {effect}; unset the variable"));
+            messages.push(format!("{name}: {new} overrides {old} and {effect}; {cure}"));
         }
-        messages.extend(abandons_data(name, file, all, directory, inspect));
+        let abandoned = abandons_data(&variable, file, all, directory, inspect);
+        messages.extend(abandoned.map(|problem| format!("{problem}; {cure}")));
     }
     messages
 }
@@ -88,14 +108,15 @@ fn items(value: &Value) -> Vec<&str> {
     items.iter().filter_map(Value::as_str).filter(|item| !item.is_empty()).collect()
 }
 
-/// The message for a variable that replaces a directory with data by an empty one.
+/// The problem with a variable that replaces a directory with data by an empty one.
 fn abandons_data(
-    name: &str,
+    variable: &Entry,
     file: &Stack,
     all: &Stack,
     directory: &Path,
     inspect: Inspect,
 ) -> Option<String> {
+    let name = variable.key;
     // The default data directory is derived from the member's name.
     let moves_default = name == Member::NAME.name && Member::DATA_DIR.get(all).is_empty();
     let is_data_dir = name == Member::DATA_DIR.name || moves_default;
@@ -103,7 +124,7 @@ fn abandons_data(
         return None;
     }
     let key = if is_data_dir { Member::DATA_DIR } else { Member::WAL_DIR };
-    let [(old, old_origin), (new, new_origin)] = [file, all].map(|stack| match key.get(stack) {
+    let [(old, old_origin), (new, _)] = [file, all].map(|stack| match key.get(stack) {
         path if path.is_empty() && is_data_dir => {
             (format!("{}.etcd", Member::NAME.get(stack)), stack.describe(Member::NAME.name))
         }
@@ -119,9 +140,8 @@ fn abandons_data(
     };
     (!old.is_empty() && has_data(&old)? && !has_data(&new)?).then(|| {
         format!(
-            "{}: {new} ({new_origin}), which is empty, overrides {old} ({old_origin}), which holds \
-             data; unset the variable to use the existing data",
-            key.name
+            "{}: {new} ({}), which is empty, overrides {old} ({old_origin}), which holds data",
+            key.name, variable.origin
         )
     })
 }

@@ -73,11 +73,11 @@ fn given(settings: &[Provenance]) -> impl Iterator<Item = &Provenance> {
 /// Variables become flags too: on a machine that also has a unit, only a flag selects another member.
 fn flags(settings: &[Provenance]) -> Vec<String> {
     // These hold secrets, which are masked here, or have no bearing on a repair.
-    const LEFT_OUT: [&str; 5] =
-        ["auth-token", "discovery-password", "discovery-proxy", "discovery-user", "log"];
+    const LEFT_OUT: [&str; 3] = ["auth-token", "discovery", "log"];
     let is_needed = |it: &&Provenance| {
         server_flags().any(|flag| flag.name == it.name)
-            && !LEFT_OUT.iter().any(|prefix| it.name.starts_with(prefix))
+            && (it.name.starts_with("discovery-srv")
+                || !LEFT_OUT.iter().any(|prefix| it.name.starts_with(prefix)))
     };
     let mut needed: Vec<_> = given(settings).filter(is_needed).collect();
     // The commands do not rely on the defaults of these, which a careless call would get too.

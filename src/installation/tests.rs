@@ -109,7 +109,7 @@ fn without_a_unit_the_command_has_the_members_settings_and_no_secret() {
         rejoin("", &[]),
         format!("cd /srv && etcd rejoin --name=default --data-dir=default.etcd {url}")
     );
-    let secrets = "--name a --discovery-user=u --discovery-password=p";
+    let secrets = "--name a --discovery=http://h/token --discovery-user=u --discovery-password=p";
     assert_eq!(
         rejoin(secrets, &[("ETCD_DATA_DIR", "/a b")]),
         format!("etcd rejoin --name=a --data-dir='/a b' {url}")

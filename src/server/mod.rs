@@ -21,6 +21,7 @@ mod open_stores;
 mod own_membership;
 mod proxy_mode;
 mod reload;
+mod root_password;
 mod service_status;
 mod start;
 mod start_log;

@@ -20,7 +20,8 @@ use super::service_status::{Phase, Serving, StatusReporter};
 use super::steps::{self, Entry, Steps};
 use super::transition::InTransition;
 use super::{
-    certificates, conversion, declared_auth, hardening, listeners, master_keys, start_log, watchdog,
+    certificates, conversion, declared_auth, hardening, listeners, master_keys, root_password,
+    start_log, watchdog,
 };
 use etcd_api::{Backend, Health, RateLimits, Tracer, interim, peer};
 use etcd_audit::AuditLog;
@@ -144,6 +145,9 @@ pub(super) async fn start(
     conversion::settle_v2(pending, config, bound.peer_credentials(), &backend).await?;
     if let Some(pod) = pod.as_ref().filter(|_| !config.statefulset.auth_config_map.is_empty()) {
         declared_auth::start(pod, &backend, supervisor).await?;
+    }
+    if let Some(source) = &config.auth.root_password {
+        root_password::enable_auth(source, &backend).await?;
     }
     // Replaying the log has revived simple tokens from before the restart; invalidate them.
     access.simple.end_all();

@@ -88,16 +88,25 @@ fn show(current: &Launch) -> Result<Exit, Exit> {
         return Ok(table(&current.load(datadir::contents)?));
     };
     let unit = settings.service.unit.display();
-    let mut loaded = launch.load(datadir::contents).map_err(|exit| Exit {
-        stderr: format!("{unit} would not start with its current settings:\n{}", exit.stderr),
-        ..exit
-    })?;
     let directory = launch.directory.display();
-    loaded
-        .notes
-        .push(format!("these are the settings of {unit}; {} {directory}", Phrase::RelativePaths));
-    loaded.warnings.extend(settings.wrapper);
-    Ok(table(&loaded))
+    let note = format!("these are the settings of {unit}; {} {directory}", Phrase::RelativePaths);
+    match launch.load(datadir::contents) {
+        Ok(mut loaded) => {
+            loaded.notes.push(note);
+            loaded.warnings.extend(settings.wrapper);
+            Ok(table(&loaded))
+        }
+        // The packages read the notes when they replace a Go etcd, which used only its file.
+        Err(exit) => {
+            let file = launch.file().map(|path| format!("{} {path}", Phrase::LoadedFile));
+            let notes = Vec::from_iter(file.into_iter().chain([note]));
+            let remarks = remarks(settings.wrapper.as_slice(), &notes);
+            let reasons = &exit.stderr;
+            let stderr =
+                format!("{unit} would not start with its current settings:\n{reasons}{remarks}");
+            Err(Exit { stderr, ..exit })
+        }
+    }
 }
 
 /// One row for each setting that has an effect or was set.
@@ -113,9 +122,12 @@ fn table(loaded: &Loaded) -> Exit {
         let value = if row.value.is_empty() { "\"\"" } else { &row.value };
         let _ = writeln!(table, "{:names$}  {value:values$}  {}", row.name, row.origin);
     }
-    let stderr = loaded.warnings.iter().map(|line| format!("warning: {line}\n"));
-    let stderr = stderr.chain(loaded.notes.iter().map(|line| format!("note: {line}\n")));
-    end(0, table, stderr.collect())
+    end(0, table, remarks(&loaded.warnings, &loaded.notes))
+}
+
+fn remarks(warnings: &[String], notes: &[String]) -> String {
+    let warnings = warnings.iter().map(|line| format!("warning: {line}\n"));
+    warnings.chain(notes.iter().map(|line| format!("note: {line}\n"))).collect()
 }
 
 fn check(path: &str, current: &Launch) -> Exit {

@@ -116,8 +116,7 @@ fn check(source: &Source, current: &Launch) -> Result<Report, String> {
     report.fact("Settings", &source.description);
     match settings::check(&source.launch, &mut report) {
         Some(loaded) => {
-            for (name, meant) in misspelt_protections(&source.launch.variables, &loaded.provenance)
-            {
+            for (name, meant) in misspelt_protections(&source.launch, &loaded.provenance) {
                 report.refused(format!(
                     "{name} is ignored, so the member would run without the intended security \
                      setting: rename the setting to {meant}, or remove it"

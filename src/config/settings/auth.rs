@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::discovery::Password;
 use crate::schema::settings;
 use crate::value::{Text, Uint};
 use etcd_base::types::go_formats::syntax as go_syntax;
@@ -31,6 +32,21 @@ settings! {
         /// Cost of the bcrypt algorithm that hashes passwords, 4 to 31; each step doubles the work.
         pub bcrypt_cost: u32 = Uint("bcrypt-cost", "10") as BCRYPT_COST => |n| Ok(cost(n).0);
     }
+    derived {
+        /// If set, the server enables authentication before it serves clients.
+        pub root_password: Option<RootPassword>,
+    }
+}
+
+/// Where the password comes from that root gets if authentication is not enabled yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RootPassword {
+    /// The value of `ETCD_ROOT_PASSWORD`.
+    Text(Password),
+    /// The file in `ETCD_ROOT_PASSWORD_FILE`.
+    File(PathBuf),
+    /// No password is given, so the server starts only if authentication is enabled already.
+    Missing,
 }
 
 /// The token type that `--auth-token` selects.

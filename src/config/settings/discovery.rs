@@ -8,6 +8,7 @@ use super::tls::Tls;
 use crate::schema::settings;
 use crate::stack::Stack;
 use crate::value::{Bool, List, Millis, Secret, Text, Time};
+use etcd_base::types::url::mask_login;
 
 /// How the initial members of a cluster find each other.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -66,6 +67,20 @@ impl fmt::Debug for Password {
     }
 }
 
+/// A discovery URL without its login and its token, which is the last segment of the path. Whoever
+/// knows the token can register as a member.
+pub fn mask_discovery_url(url: &str) -> String {
+    let url = mask_login(url);
+    let host = url.find("://").map(|scheme| scheme + "://".len());
+    let (scheme, rest) = url.split_at(host.unwrap_or_default());
+    let path = rest.split(['?', '#']).next().unwrap_or_default();
+    match path.trim_end_matches('/').rsplit_once('/') {
+        Some((directory, _)) => format!("{scheme}{directory}/***"),
+        None if host.is_some() || url.is_empty() => url,
+        None => "***".to_owned(),
+    }
+}
+
 settings! {
     pub(crate) struct DiscoveryFlags in Clustering {
         /// Discovery URL used to bootstrap the cluster, instead of --initial-cluster.
@@ -77,7 +92,8 @@ settings! {
         /// Suffix of the SRV service name that is queried.
         suffix: String = Text("discovery-srv-name", "");
         /// Discovery token of the cluster to bootstrap.
-        token: String = Text("discovery-token", "").file_keys(&["discovery-config.token"]) as TOKEN;
+        token: String = Secret("discovery-token", "")
+            .file_keys(&["discovery-config.token"]) as TOKEN;
         /// Endpoints of the etcd cluster that acts as the discovery service.
         endpoints: Vec<String> = List("discovery-endpoints", "")
             .file_keys(&["discovery-config.client.endpoints"]) as ENDPOINTS;

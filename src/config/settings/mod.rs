@@ -245,9 +245,12 @@ pub(super) fn display(entry: &Entry) -> String {
 /// A setting's value without its secrets. Only a proxy's URL can lack the scheme by which
 /// [`mask_logins`] finds a login.
 pub(super) fn mask(setting: &Setting, text: &str) -> String {
-    match setting.kind {
-        Kind::Secret => setting.kind.display(&text.into()),
-        _ if setting.name == "discovery-proxy" => mask_login(text),
+    match (setting.name, text.split_once(':')) {
+        _ if setting.kind == Kind::Secret => setting.kind.display(&text.into()),
+        ("discovery", _) => discovery::mask_discovery_url(text),
+        ("discovery-proxy", _) => mask_login(text),
+        // The Go etcd's help offers the form `user:password`.
+        ("discovery-user", Some((user, _))) => format!("{user}:***"),
         _ => text.to_owned(),
     }
 }

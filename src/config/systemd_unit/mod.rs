@@ -9,6 +9,7 @@ use std::fmt;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use super::command_variables::CommandVariables;
 use super::environment_file;
 use super::load::Launch;
 pub use directives::Directives;
@@ -232,6 +233,7 @@ impl Service {
                 ));
             }
         }
+        launch.command_variables = CommandVariables::of(directives, settings.wrapper.is_some());
         settings
     }
 }

@@ -6,7 +6,7 @@
 //! A Job could create the users only after the cluster has begun serving, and a Helm hook may never
 //! run.
 
-mod plan;
+pub(super) mod plan;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,12 +44,7 @@ pub(super) async fn start(
     backend: &Arc<Backend>,
     supervisor: &Supervisor,
 ) -> Result<(), ServerError> {
-    if backend.settings.enable_v2 {
-        tracing::warn!(
-            "API version 2 has no authentication, so every client can read and write its keys; \
-             remove --enable-v2 unless you need it"
-        );
-    }
+    warn_of_open_v2(backend);
     let quiet = RateLimitedLog::once_in(LOG_INTERVAL);
     let mut applied = None;
     let mut is_recorded = pod.has_restored_users();
@@ -86,6 +81,15 @@ pub(super) async fn start(
         }
     });
     Ok(())
+}
+
+pub(super) fn warn_of_open_v2(backend: &Backend) {
+    if backend.settings.enable_v2 {
+        tracing::warn!(
+            "API version 2 has no authentication, so every client can read and write its keys; \
+             remove --enable-v2 unless you need it"
+        );
+    }
 }
 
 /// A password that cannot be read is an error, but delays no other change.

@@ -16,10 +16,10 @@ use etcd_state::auth::{Auth, ROOT, has_no_password};
 /// The hashes of the passwords that are to be set, by user.
 pub(super) type NewPasswords = BTreeMap<String, String>;
 
-pub(super) struct Change {
-    pub(super) op: Op,
+pub(in crate::server) struct Change {
+    pub(in crate::server) op: Op,
     /// Such as "add the user shop".
-    pub(super) text: String,
+    pub(in crate::server) text: String,
 }
 
 pub(super) fn changes(auth: &Auth, file: &AuthFile, passwords: &NewPasswords) -> Vec<Change> {
@@ -39,12 +39,16 @@ pub(super) fn changes(auth: &Auth, file: &AuthFile, passwords: &NewPasswords) ->
         let held = plan.set_user(name, passwords.get(name));
         plan.set_roles(name, held, roles);
     }
-    let held = plan.set_user(ROOT, passwords.get(ROOT));
-    if !held.iter().any(|role| role == ROOT) {
-        plan.grant_role(ROOT, ROOT);
-    }
+    plan.enable(passwords.get(ROOT));
+    plan.changes
+}
+
+/// The changes that enable authentication with this hash of root's password; none if it is enabled.
+pub(in crate::server) fn first_root(auth: &Auth, hash: &String) -> Vec<Change> {
+    let mut plan = Plan { auth, changes: Vec::new() };
     if !auth.is_enabled() {
-        plan.push(Op::AuthEnable(AuthEnableRequest {}), "enable authentication".to_owned());
+        plan.add_role(ROOT);
+        plan.enable(Some(hash));
     }
     plan.changes
 }
@@ -57,6 +61,16 @@ struct Plan<'a> {
 impl<'a> Plan<'a> {
     fn push(&mut self, op: Op, text: String) {
         self.changes.push(Change { op, text });
+    }
+
+    fn enable(&mut self, root_hash: Option<&String>) {
+        let held = self.set_user(ROOT, root_hash);
+        if !held.iter().any(|role| role == ROOT) {
+            self.grant_role(ROOT, ROOT);
+        }
+        if !self.auth.is_enabled() {
+            self.push(Op::AuthEnable(AuthEnableRequest {}), "enable authentication".to_owned());
+        }
     }
 
     fn add_role(&mut self, role: &str) {

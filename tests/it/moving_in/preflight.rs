@@ -176,8 +176,9 @@ fn the_settings_come_from_the_units_of_debian_and_centos() {
     fs::write(&file, "data-dir: data\n").unwrap();
     let config = format!("Environment=ETCD_DATA_DIR=other ETCD_CONFIG_FILE={}", file.display());
     let overridden = of_unit(&format!("{debian}\n{config}"));
-    overridden.refuses("other holds no data of the Go etcd");
-    assert_says(overridden.section("Different:"), "override the file: environment ETCD_DATA_DIR");
+    overridden.refuses("which is empty, overrides data");
+    let layered = of_unit(&format!("{debian}\nEnvironment=ETCD_CONFIG_FILE={}", file.display()));
+    assert_says(layered.section("Different:"), "override the file: environment ETCD_DATA_DIR");
 }
 
 fn write_v2(address: &str, path: &str, form: &str) {

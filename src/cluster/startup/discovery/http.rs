@@ -10,7 +10,7 @@ use rustls::ClientConfig;
 use super::DiscoveryError;
 use super::proxy::Proxy;
 use etcd_base::types::url::{Url, mask_logins};
-use etcd_config::{Tls, TlsLimits};
+use etcd_config::{Tls, TlsLimits, mask_discovery_url};
 use etcd_net::client::v2;
 use etcd_net::transport::{Material, dial, http_client};
 
@@ -36,8 +36,10 @@ pub(super) struct HttpResponse {
 impl Service {
     /// Parses a discovery URL, and `proxy` unless it is empty.
     pub(super) fn of(text: &str, proxy: &str) -> Result<Self, DiscoveryError> {
-        let bad =
-            |why: &str| DiscoveryError::BadEndpoint(mask_logins(&format!("{text:?} {why}")).into());
+        let bad = |why: &str| {
+            let reason = format!("{:?} {why}", mask_discovery_url(text));
+            DiscoveryError::BadEndpoint(mask_logins(&reason).into())
+        };
         let (scheme, rest) =
             text.split_once("://").ok_or_else(|| bad(&format!("is not a URL; {EXAMPLE}")))?;
         let (authority, path) = match rest.find('/') {

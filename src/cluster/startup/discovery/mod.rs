@@ -116,11 +116,8 @@ pub(super) async fn discover(config: &Config) -> Result<Option<Discovered>, Disc
             (members.map(|members| InitialCluster { members, is_new: false }), None)
         }
     };
-    if let (Err(DiscoveryError::Full { .. }), Some(token)) = (&joined, &token) {
-        tracing::warn!(
-            "discovery-token" = token,
-            "failed to bootstrap; discovery token was already used"
-        );
+    if matches!(joined, Err(DiscoveryError::Full { .. })) {
+        tracing::warn!("failed to bootstrap; discovery token was already used");
         tracing::warn!("do not reuse discovery token; generate a new one to bootstrap a cluster");
     }
     let InitialCluster { members, is_new } = joined?;

@@ -12,7 +12,7 @@ use super::registration::{
     self, InitialCluster, LocalMember, Registered, Registrant, RegistryBackend, Retries, size,
 };
 use etcd_base::types::go_formats::nil_as_empty;
-use etcd_config::Config;
+use etcd_config::{Config, mask_discovery_url};
 use etcd_net::client::v2::escape;
 
 /// Timeout of a discovery request other than a long poll.
@@ -48,7 +48,10 @@ pub(super) async fn join(
     proxy: &str,
 ) -> Result<InitialCluster, DiscoveryError> {
     let backend = Directory { service: Service::of(url, proxy)?, url };
-    tracing::info!("discovery-url" = url, "bootstrapping cluster using discovery");
+    tracing::info!(
+        "discovery-url" = mask_discovery_url(url),
+        "bootstrapping cluster using discovery"
+    );
     registration::join(&backend, &LocalMember::of(config, url)).await
 }
 
@@ -77,7 +80,7 @@ impl Directory<'_> {
             if self.service.is_public_service() {
                 return Err(gone(&failure));
             }
-            retries.pause(self.url, &failure).await;
+            retries.pause(&mask_discovery_url(self.url), &failure).await;
         }
     }
 
@@ -89,7 +92,7 @@ impl Directory<'_> {
             }
             DiscoveryError::BadEndpoint(format!(
                 "{} responds with {status} and no JSON; is it an etcd with --enable-v2?",
-                self.url
+                mask_discovery_url(self.url)
             ))
         })
     }
@@ -145,12 +148,13 @@ impl RegistryBackend for Directory<'_> {
                 }
                 Ok(response) => {
                     let text = String::from_utf8_lossy(&response.body).trim().to_owned();
-                    let text = format!("{} refuses this member: {text}", self.url);
+                    let text =
+                        format!("{} refuses this member: {text}", mask_discovery_url(self.url));
                     return Err(DiscoveryError::BadEndpoint(text));
                 }
                 Err(error) => error,
             };
-            retries.pause(self.url, &failure).await;
+            retries.pause(&mask_discovery_url(self.url), &failure).await;
         }
     }
 

@@ -31,7 +31,7 @@ pub(super) async fn join(
     registry: &Registry,
 ) -> Result<InitialCluster, DiscoveryError> {
     let backend = Keys::of(registry)?;
-    tracing::info!("discovery-token" = registry.token, "Bootstrapping cluster using v3 discovery.");
+    tracing::info!("Bootstrapping cluster using v3 discovery.");
     registration::join(&backend, &LocalMember::of(config, &registry.token)).await
 }
 

@@ -68,6 +68,7 @@ pub(super) fn check(facts: &Facts, report: &mut Report) -> bool {
         }
     }
     let Some(start) = &found.start else {
+        report.add_all(refused_restart(service));
         if !service.is_unit() {
             report.checked("the settings of this machine's server process");
         } else if found.unit.is_active() {
@@ -172,6 +173,19 @@ fn with_owners(mut finding: Finding, files: &MemberFiles, on: &Installation) -> 
     finding
 }
 
+/// The member runs, but a variable of its unit contradicts its configuration file.
+fn refused_restart(service: &LocalService) -> Option<Finding> {
+    let launch = &service.installation.launch;
+    let file = launch.file().filter(|_| service.is_unit())?;
+    let errors = launch.risky_overrides(&file, etcd_storage::datadir::contents);
+    let summary = "etcd.service would refuse its next start.";
+    (!errors.is_empty()).then(|| {
+        Finding::new(Severity::Warning, "service", summary)
+            .evidence(errors)
+            .advice("Correct the settings before you restart etcd.")
+    })
+}
+
 fn settings(service: &LocalService, report: &mut Report) {
     let unknown = service.unknown_settings.clone();
     if !unknown.is_empty() {
@@ -184,8 +198,9 @@ fn settings(service: &LocalService, report: &mut Report) {
     else {
         return;
     };
+    let names = launch.variables.iter().map(|(name, _)| name.as_str());
     let mut unknown =
-        unknown_backup_variables(launch.variables.iter().map(|(name, _)| name.as_str()));
+        unknown_backup_variables(names.filter(|name| !launch.command_variables.names(name)));
     unknown.extend(launch.warnings);
     if !unknown.is_empty() {
         let summary = "This machine's backups have a setting that has no effect.";

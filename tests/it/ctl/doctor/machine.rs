@@ -119,7 +119,13 @@ fn a_service_that_does_not_start_is_explained_from_its_files() {
     let mut server = machine.start(&machine.server);
     operator.write("etcd.conf", "ETCD_QUOTA_BACKEND_BYTE=1\n");
     operator.finds("setting-unknown", "did you mean ETCD_QUOTA_BACKEND_BYTES");
-    operator.write("etcd.conf", "");
+    let file = operator.path("etcd.yml");
+    operator.write("etcd.yml", "tls-min-version: TLS1.3\n");
+    let weaker = format!("ETCD_CONFIG_FILE={}\nETCD_TLS_MIN_VERSION=TLS1.2\n", file.display());
+    operator.write("etcd.conf", &weaker);
+    assert_has(&operator.finds("service", "would refuse its next start"), "remove the variable");
+    operator.write("etcd.service", &format!("{} $ETCD_OPTS\n", unit.trim_end()));
+    operator.write("etcd.conf", "ETCD_OPTS=--max-txn-ops=7\n");
     operator.loses(&["service", "setting-unknown"]);
     eventually("the member file", || operator.path("pki/member.json").exists().then_some(()));
     server.kill();

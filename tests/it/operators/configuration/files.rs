@@ -184,7 +184,7 @@ fn errors_name_their_cause() {
 }
 
 #[test]
-fn a_variable_that_weakens_the_tls_of_the_file_is_reported() {
+fn a_variable_that_weakens_the_tls_of_the_file_is_refused() {
     let host = Host::new();
     let text = "listen-client-urls: https://127.0.0.1:2379\nadvertise-client-urls: https://127.0.0.1:2379\n\
                 client-transport-security: {auto-tls: true, client-cert-auth: true}\n\
@@ -205,29 +205,40 @@ fn a_variable_that_weakens_the_tls_of_the_file_is_reported() {
         ("ETCD_TLS_MIN_VERSION", "TLS1.2", "TLS1.3 (file etcd.yml:5)"),
     ] {
         let line = format!("{value} (environment {name}) overrides {overridden}");
-        let shown = host.show(text, &[(name, value)]);
-        shown.assert(0, &[&line]);
-        assert!(shown.stdout.contains(&format!("environment {name}")), "the variable still holds");
+        host.show(text, &[(name, value)]).assert(1, &[&line, "remove the variable;"]);
         host.check(&[(name, value)]).assert(1, &[&line]);
     }
     let harmless =
         [("ETCD_LISTEN_CLIENT_URLS", "https://127.0.0.1:1"), ("ETCD_PEER_CERT_ALLOWED_CN", "a")];
-    assert!(!host.show(text, &harmless).stderr.contains("overrides"));
+    host.show(text, &harmless).assert(0, &[]);
 }
 
 #[test]
-fn a_variable_that_leaves_the_data_of_the_file_is_reported() {
+fn a_variable_that_leaves_the_data_of_the_file_is_refused() {
     let host = Host::new();
     let elsewhere = [("ETCD_DATA_DIR", "new")];
-    assert!(!host.show("data-dir: old", &elsewhere).stderr.contains("overrides"));
+    host.show("data-dir: old", &elsewhere).assert(0, &[]);
     host.write("old/member/data", "");
     let parts = ["new (environment ETCD_DATA_DIR)", "overrides old (file etcd.yml:1)"];
-    host.show("data-dir: old", &elsewhere).assert(0, &parts);
+    host.show("data-dir: old", &elsewhere).assert(1, &parts);
     host.check(&elsewhere).assert(1, &parts);
+    host.etcd(&["--config-file=etcd.yml"], &elsewhere).assert(1, &parts);
+    assert!(!host.0.path("new").exists());
+    // A flag is deliberate, unless it only passes the variable on, as in the unit of CentOS.
+    let with_flag =
+        |flag| host.etcd(&["config", "show", "--config-file=etcd.yml", flag], &elsewhere);
+    with_flag("--data-dir=other").assert(0, &[]);
+    with_flag("--data-dir=new").assert(1, &["remove the variable and the flag --data-dir"]);
     host.write("new/member/data", "");
     host.check(&elsewhere).assert(0, &[]);
     host.write("a.etcd/member/data", "");
-    host.show("name: a", &[("ETCD_NAME", "b")]).assert(0, &["b.etcd (environment ETCD_NAME)"]);
+    host.show("name: a", &[("ETCD_NAME", "b")]).assert(1, &["b.etcd (environment ETCD_NAME)"]);
+    // The member file keeps the data directory when the name changes.
+    let data = host.0.path("a.etcd");
+    let record = serde_json::json!({"data-dir": data, "cluster": "1", "member": "1",
+        "history": "1", "name": "a", "members": []});
+    let record = host.write("member.json", record.to_string());
+    host.show("name: a", &[("ETCD_NAME", "b"), ("ETCD_MEMBER_FILE", &record)]).assert(0, &[]);
 }
 
 #[test]

@@ -1,10 +1,12 @@
 //! Configurations that etcd accepts are accepted here, and mistakes in them are reported.
 
+mod bitnami;
 mod changes;
 mod charts;
 mod command_lines;
 mod files;
 mod old_releases;
+mod secrets;
 mod service;
 
 use crate::support::command::CommandOutput;

@@ -59,8 +59,48 @@ fn config_check_knows_the_variables_that_the_service_has_beside_the_file() {
     host.write("old/member/data", "");
     host.write("etcd.yml", "data-dir: old");
     host.check(&[]).assert(1, &[&format!("ETCD_DATA_DIR in {folder}/etcd.conf:2")]);
+    host.etcd(&["config", "check"], &[]).assert(1, &["remove the variable"]);
+    // The packages read these notes when they replace a Go etcd.
+    let file = format!("\nnote: loaded server configuration from {folder}/etcd.yml\n");
+    let directory = format!("; relative paths begin at {folder}\n");
+    host.etcd(&["config", "show"], &[]).assert(1, &["remove the variable", &file, &directory]);
     host.write("other.yml", "data-dir: old");
     host.etcd(&["config", "check", "other.yml"], &[]).assert(0, &[]);
+}
+
+#[test]
+fn the_variables_of_the_packaged_unit_contradict_no_file() {
+    let (host, _) = installed("ETCD_CONFIG_FILE=etcd.yml\n");
+    host.write("old/member/data", "");
+    host.write(
+        "etcd.yml",
+        "data-dir: old\nrequire-tls: true\npki-dir: own\nallow-loose-modes: true\n\
+         client-transport-security: {auto-tls: true, client-cert-auth: true, trusted-ca-file: ca}\n",
+    );
+    assert_eq!(host.etcd(&["config", "show"], &[]).value("data-dir"), "old");
+}
+
+#[test]
+fn a_variable_that_the_command_uses_is_not_called_unrecognized() {
+    let (host, _) = installed("ETCD_OPTS=--data-dir=data\nETCD_OPTIONS=\nETCD_NAEM=db1\n");
+    for (command, is_misspelt) in [
+        ("/usr/bin/etcd $ETCD_OPTS $ETCD_OPTIONS", true),
+        ("/usr/bin/etcd ${ETCD_OPTS} --name=${ETCD_NAEM}", false),
+        ("/usr/local/bin/script", false),
+    ] {
+        let drop_in = format!("[Service]\nExecStart=\nExecStart={command}\n");
+        host.write("etcd.service.d/override.conf", drop_in);
+        for word in ["show", "check"] {
+            let said = host.etcd(&["config", word], &[]).stderr;
+            assert!(!said.contains("ETCD_OPT"), "{command}: {said}");
+            assert_eq!(said.contains("ETCD_NAEM"), is_misspelt, "{command}: {said}");
+        }
+    }
+    // The server itself sees only the expanded command line.
+    let variables = [("ETCD_OPTS", "--name 'a' --pre-vote=true"), ("ETCD_PRE_VOT", "true")];
+    let shown = host.etcd(&["config", "show", "--name", "a", "--pre-vote=true"], &variables);
+    shown.assert(0, &["ETCD_PRE_VOT;"]);
+    assert!(!shown.stderr.contains("ETCD_OPTS"), "{shown:?}");
 }
 
 #[test]
