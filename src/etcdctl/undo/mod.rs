@@ -30,7 +30,7 @@ pub(crate) use namespace::Namespace;
 pub(crate) use write::apply;
 
 const FROM_ARCHIVE: &str = "to go back further, find the deletion with `etcdctl archive history \
-    --prefix --deletions`, and pass --archive with --deletion";
+    PREFIX --prefix --deletions --archive ARCHIVE`, and pass --archive with --deletion";
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UndoError {
