@@ -212,3 +212,30 @@ fn the_archive_of_an_encrypted_cluster_is_recovered_only_with_a_master_key() {
         Command::new("grep").args(["-r", "a-secret-value"]).arg(new.file("m1.etcd")).output();
     assert_eq!(found.unwrap().status.code(), Some(1));
 }
+
+#[test]
+fn a_member_without_a_master_key_stores_an_encrypted_clusters_backup_only_with_consent() {
+    let mut member = Machine::first();
+    member.power_off();
+    let without_key = member.settings();
+    let with_key = format!("{without_key}encryption-key: master.key\n");
+    member.certs.home.ok("etcdutl encryption keygen master.key");
+    fs::write(member.file("etcd.conf.yml"), &with_key).unwrap();
+    member.start();
+    member.ensure_put("secret", "a-secret-value");
+    let recover = format!("recover {} --yes", member.back_up());
+    member.power_off();
+    fs::remove_dir_all(member.file("m1.etcd")).unwrap();
+
+    fs::write(member.file("etcd.conf.yml"), without_key).unwrap();
+    assert_refused(&member.etcd(&recover), "Loss of encryption");
+    assert!(!member.file("m1.etcd/member").exists());
+    member.etcd(&format!("{recover} --accept-loss=encryption --dry-run")).good();
+
+    fs::write(member.file("etcd.conf.yml"), with_key).unwrap();
+    member.etcd(&recover).good();
+    assert!(member.file("m1.etcd/member").exists());
+    let found =
+        Command::new("grep").args(["-r", "a-secret-value"]).arg(member.file("m1.etcd")).output();
+    assert_eq!(found.unwrap().status.code(), Some(1));
+}

@@ -28,6 +28,9 @@ pub(super) fn losses(
     if is_new_machine {
         plan.harms = recovery.trust.plan(&recovery.machine).harms;
     }
+    if let Some(why) = recovery.loss_of_encryption.as_ref().filter(|_| !of_store.is_done) {
+        plan.harm(Harm::Encryption, why);
+    }
     if is_new_machine && revision > Some(1) {
         let why = "this machine has data, and clients with certificates from this machine's \
              current CAs would be rejected after the recovery; recover on a machine that is not \

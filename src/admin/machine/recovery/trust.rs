@@ -58,17 +58,26 @@ fn is_awaiting(machine: &Machine) -> bool {
     awaited_recovery_file(&machine.layout.member_file()).exists()
 }
 
-/// A machine that is set up keeps its own settings.
-fn warn_of_lost_protection(policy: &Policy, config: &Config) {
+/// A machine that is set up keeps its own settings, so `policy` may lose its encryption there.
+fn loss_of_encryption(policy: &Policy, config: &Config) -> Option<String> {
+    let fact = match policy.is_encrypted() {
+        Some(false) => return None,
+        Some(true) => "the backup's cluster encrypts its data at rest",
+        None => "the backup's cluster may encrypt its data at rest (its settings are unreadable)",
+    };
+    config.encryption.key.is_none().then(|| {
+        format!(
+            "{fact}, and this member has no master key, so it would store the data in plaintext. \
+             Put a master key into the member's settings, as operate/encryption.md in the manual \
+             describes, and repeat the command. To store the data in plaintext, repeat it with \
+             --accept-loss=encryption."
+        )
+    })
+}
+
+fn warn_of_missing_audit_log(policy: &Policy, config: &Config) {
     let is_audited =
         |policy: &Policy| policy.get(Item::AuditOutput).is_some_and(|it| it != Policy::UNSET);
-    if policy.is_encrypted() == Some(true) && config.encryption.key.is_none() {
-        eprintln!(
-            "warning: the backup's cluster was encrypted at rest, and this member would store \
-             the data in plaintext; to prevent that, first configure encryption-key for this \
-             member"
-        );
-    }
     if is_audited(policy) && !is_audited(&Policy::of_config(config)) {
         eprintln!(
             "warning: the backup's cluster had an audit log, and this member lacks the setting audit-log-output"
@@ -77,14 +86,16 @@ fn warn_of_lost_protection(policy: &Policy, config: &Config) {
 }
 
 impl TrustPlan {
-    /// For a machine that keeps its CAs.
+    /// For a machine that keeps its CAs and its `config`. Also returns why the data would lose its
+    /// encryption, if it would.
     pub(super) fn of_member(
         machine: &Machine,
+        config: &Config,
         source: &Source,
         data: &Data,
         args: &Args,
         context: &Context,
-    ) -> Result<Self, CommandError> {
+    ) -> Result<(Self, Option<String>), CommandError> {
         copied_ca::refuse(&machine.layout)?;
         let roots = certificates_in(&machine.layout.original_root());
         let root = roots.first().filter(|_| machine.layout.has_ca() && !machine.is_foreign);
@@ -93,20 +104,21 @@ impl TrustPlan {
         let is_other =
             |trust: &PublicTrust| vouch(trust).is_some_and(|it| it.fit == RootFit::Unrelated);
         let Carried { trust, policy } = Carried::read(source, data, is_other, args, context);
-        if let Some(policy) = policy {
-            warn_of_lost_protection(&policy, &machine.config()?);
+        if let Some(policy) = &policy {
+            warn_of_missing_audit_log(policy, config);
         }
         let has_key = args.is_given(&ROOT_KEY);
-        match vouch(&trust) {
+        let plan = match vouch(&trust) {
             Some(it) if it.fit == RootFit::Unrelated && has_key => {
-                Err(CommandError::Failed(UNRELATED_KEY.to_owned()))
+                return Err(CommandError::Failed(UNRELATED_KEY.to_owned()));
             }
             Some(it) if it.fit == RootFit::Unrelated && !is_awaiting(machine) => {
-                Ok(Self::KeepUnrelated)
+                Self::KeepUnrelated
             }
-            Some(it) if has_key || is_awaiting(machine) => Ok(Self::Complete(Box::new(it))),
-            _ => Ok(Self::Keep),
-        }
+            Some(it) if has_key || is_awaiting(machine) => Self::Complete(Box::new(it)),
+            _ => Self::Keep,
+        };
+        Ok((plan, policy.and_then(|policy| loss_of_encryption(&policy, config))))
     }
 
     pub(super) fn of_new_machine(
