@@ -5,6 +5,7 @@
 //! what it knows to be committed, and keeps the rest unapplied in its log, with the Go etcd's terms
 //! and indexes. An election then finds the log that has every acknowledged write.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -54,8 +55,6 @@ pub struct Old<'a> {
 pub struct Imported {
     /// The member and cluster ID of the data directory that the import created.
     pub identity: Identity,
-    /// The member that the old directory belongs to.
-    pub source: MemberId,
     pub members: Vec<Member>,
     /// Term and index of the newest applied log entry.
     pub newest: (u64, u64),
@@ -87,49 +86,89 @@ pub(crate) struct Filled {
     pub(crate) carried: Carried,
 }
 
-/// Fills a new data directory from a Go etcd's, which is only read. Leaves nothing behind on
-/// failure.
-pub fn import(
-    old: Old<'_>,
-    new: NewDataDir,
-    stop: &AtomicBool,
-) -> Result<Imported, MigrationError> {
-    let source = Source::read(old.data_dir, old.wal_dir, &Arc::default())?;
-    let (v2, dropped) = split_v2(old, source.v2())?;
-    let identity = source.identity(old.member)?;
-    let members = source.members.present();
-    let is_cluster = members.len() > 1;
-    if old.member.is_none() && is_cluster {
-        return Err(MigrationError::NameRequired { members: source.names() });
+/// A Go etcd's data directory that has been read, and can be imported.
+pub struct Import {
+    source: Source,
+    identity: Identity,
+    members: Vec<Member>,
+    v2: V2Content,
+    dropped: V2Content,
+    needs_same_log: bool,
+}
+
+impl Import {
+    /// Reads and checks the old directory, which is never changed.
+    pub fn read(old: Old<'_>) -> Result<Self, MigrationError> {
+        let source = Source::read(old.data_dir, old.wal_dir, &Arc::default())?;
+        let (v2, dropped) = split_v2(old, source.v2())?;
+        let identity = source.identity(old.member)?;
+        let members = source.members.present();
+        let is_cluster = members.len() > 1;
+        if old.member.is_none() && is_cluster {
+            return Err(MigrationError::NameRequired { members: source.names() });
+        }
+        if !is_cluster {
+            source.check_has_no_others()?;
+        }
+        let needs_same_log =
+            is_cluster && (v2.is_used || source.is_changing_members() || source.is_frozen()?);
+        Ok(Self { source, identity, members, v2, dropped, needs_same_log })
     }
-    if !is_cluster {
-        source.check_has_no_others()?;
+
+    /// Why the new cluster may lack acknowledged writes, and the remedy. The old directory has the
+    /// most advanced log of the members in `compared`.
+    ///
+    /// Every acknowledged write is in the log of a majority. So it survives if a majority was
+    /// compared, or if each member keeps its own log for an election to choose from.
+    #[must_use]
+    pub fn possible_loss(&self, compared: &BTreeSet<MemberId>) -> Option<String> {
+        let owner = self.source.log.member;
+        let is_covered = |member: MemberId| member == owner || compared.contains(&member);
+        let voters = self.members.iter().filter(|member| !member.is_learner);
+        let covered_voters = voters.clone().filter(|voter| is_covered(voter.id)).count();
+        let has_majority = 2 * covered_voters > voters.count();
+        let keeps_own_log = !self.needs_same_log && is_covered(self.identity.member);
+        if self.members.len() <= 1 || has_majority || keeps_own_log {
+            return None;
+        }
+        let remedy = if self.needs_same_log {
+            "All members need the same Raft log, so pass the same directories to every import: \
+             those of a majority, with --from DIR1,DIR2"
+        } else {
+            "Import each member's own directory, or pass the directories of a majority with --from \
+             DIR1,DIR2"
+        };
+        Some(format!(
+            "member {owner} may have lagged behind the others, and acknowledged writes that only \
+             the other members have would not be imported. {remedy}"
+        ))
     }
-    let needs_same_log =
-        is_cluster && (v2.is_used || source.is_changing_members() || source.is_frozen()?);
-    let mut record = HistoryRecord::filled(identity, source.converted_origin()?);
-    if needs_same_log {
-        record.lineage = lineage_of(&source, identity, v2.is_used);
+
+    /// Fills the new data directory. Leaves nothing behind on failure.
+    pub fn write(self, new: NewDataDir, stop: &AtomicBool) -> Result<Imported, MigrationError> {
+        let Self { source, identity, members, v2, dropped, needs_same_log } = self;
+        let mut record = HistoryRecord::filled(identity, source.converted_origin()?);
+        if needs_same_log {
+            record.lineage = lineage_of(&source, identity, v2.is_used);
+        }
+        new.set_history(&record)?;
+        let is_whole = needs_same_log || members.len() <= 1;
+        let extent = if is_whole { Extent::Whole { v2, thaw: true } } else { Extent::Committed };
+        let Filled { origin, unapplied, revision, carried } =
+            build(&source, &new, identity, &extent, stop, |_| Ok(()))?;
+        new.finish(identity.to_text().as_bytes())?;
+        let newest = (origin.term, origin.position);
+        Ok(Imported {
+            identity,
+            members,
+            newest,
+            unapplied,
+            needs_same_log,
+            revision,
+            carried,
+            dropped,
+        })
     }
-    new.set_history(&record)?;
-    let is_whole = needs_same_log || !is_cluster;
-    let extent = if is_whole { Extent::Whole { v2, thaw: true } } else { Extent::Committed };
-    let Filled { origin, unapplied, revision, carried } =
-        build(&source, &new, identity, &extent, stop, |_| Ok(()))?;
-    new.finish(identity.to_text().as_bytes())?;
-    let newest = (origin.term, origin.position);
-    let source = source.log.member;
-    Ok(Imported {
-        identity,
-        source,
-        members,
-        newest,
-        unapplied,
-        needs_same_log,
-        revision,
-        carried,
-        dropped,
-    })
 }
 
 /// Writes the state and the log of a member. `check` is given the state after the Go etcd's entries.

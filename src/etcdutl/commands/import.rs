@@ -11,13 +11,14 @@ use etcd_base::args::{Flag, Parsed, flags};
 use etcd_base::files::Reading;
 use etcd_base::types::ids::MemberId;
 use etcd_command::failure::{ExitKind, Failure};
+use etcd_command::guard::{ACCEPT_LOSS, GuardError, Harm, Plan};
 use etcd_command::{Arguments, Command};
 use etcd_migration::go::directory::rank;
-use etcd_migration::import::{self, Imported, Old};
+use etcd_migration::import::{Import, Imported, Old};
 use etcd_storage::datadir::{as_owner, pinned_target};
 use etcd_storage::new_data_dir::NewDataDir;
 
-flags! { FLAGS + [KEY];
+flags! { FLAGS + [KEY, ACCEPT_LOSS];
     DATA_DIR: String = "data-dir", "new data directory (required)";
     DROP_V2: bool = "drop-v2", "do not import keys, users and roles of API version 2";
     DROP_V2_AUTH: bool = "drop-v2-auth",
@@ -41,13 +42,14 @@ pub(crate) static COMMAND: Command = Command {
                   etcd runs this import automatically when it starts on such a directory.\n\n\
                   For a cluster, stop all members, and import the directory of each on its machine, with --name.\n\
                   Given the directories of several members, the command imports the most up-to-date directory.\n\
-                  If you pass the directories of a majority, the result has every acknowledged write.",
+                  If you pass the directories of a majority, the result has every acknowledged write.\n\
+                  An import that may lack such writes needs --accept-loss=data.",
     example: "import --from /var/lib/etcd --data-dir /var/lib/etcd-new",
     ..command("import", "[flags]", "Imports a data directory of the Go etcd")
 };
 
 fn import(parsed: &Parsed) -> Result<(), Failure> {
-    let (from, from_wal, mut read) = source(parsed)?;
+    let (from, from_wal, compared) = source(parsed)?;
     let data_dir = path(parsed, &DATA_DIR).unwrap_or_default();
     let wal = path(parsed, &WAL_DIR);
     let name = parsed.values.non_empty(&NAME);
@@ -61,7 +63,11 @@ fn import(parsed: &Parsed) -> Result<(), Failure> {
     let drop_v2_auth = parsed.values.get(&DROP_V2_AUTH);
     let old =
         Old { data_dir: &from, wal_dir: from_wal.as_deref(), member: name, drop_v2, drop_v2_auth };
-    let imported = import::import(old, new, &stop).map_err(backup_failure)?;
+    let import = Import::read(old).map_err(backup_failure)?;
+    if let Some(cause) = import.possible_loss(&compared) {
+        require_consent(&cause, parsed)?;
+    }
+    let imported = import.write(new, &stop).map_err(backup_failure)?;
     if !imported.dropped.is_empty() {
         eprintln!("left behind: {}", imported.dropped);
     }
@@ -80,13 +86,24 @@ fn import(parsed: &Parsed) -> Result<(), Failure> {
         members.collect::<Vec<_>>().join(" ")
     );
     print_carried(&imported.carried);
-    read.insert(imported.source);
-    print_conditions(&imported, &read);
+    print_conditions(&imported);
     Ok(())
 }
 
-/// Says what the result still depends on, given the members whose directories were `read`.
-fn print_conditions(imported: &Imported, read: &BTreeSet<MemberId>) {
+/// Never prompts: Ctrl-C only sets a flag in this command, and could not end a prompt.
+fn require_consent(cause: &str, parsed: &Parsed) -> Result<(), Failure> {
+    let mut plan = Plan::default();
+    plan.harm(Harm::Data, Harm::Data.with_consent(cause));
+    let is_accepted = parsed.values.get(&ACCEPT_LOSS).iter().any(|kind| kind == Harm::Data.name());
+    if !is_accepted {
+        return Err(Failure::new(ExitKind::Error, GuardError::Refused(plan.text()).to_string()));
+    }
+    eprintln!("{}", plan.announcement());
+    Ok(())
+}
+
+/// Says what the result still depends on.
+fn print_conditions(imported: &Imported) {
     if imported.unapplied > 0 {
         let count = imported.unapplied;
         eprintln!(
@@ -94,25 +111,11 @@ fn print_conditions(imported: &Imported, read: &BTreeSet<MemberId>) {
              members start and agree on which entries are committed"
         );
     }
-    let voters = imported.members.iter().filter(|member| !member.is_learner);
-    let is_majority =
-        2 * voters.clone().filter(|it| read.contains(&it.id)).count() > voters.count();
     if imported.needs_same_log {
         eprintln!(
             "import the same directories for every member, or the members may refuse each other. \
              All members need the same Raft log, because the data contains keys of API version 2, \
              a write freeze or an unfinished membership change"
-        );
-    }
-    if !is_majority && (imported.needs_same_log || !read.contains(&imported.identity.member)) {
-        let instead =
-            if imported.needs_same_log { "" } else { "import each member's own directory, or " };
-        eprintln!(
-            "WARNING: member {} may have lagged behind the others, and acknowledged \
-             writes that only the \
-             other members have are NOT imported: {instead}pass the directories of a \
-             majority with --from DIR1,DIR2",
-            imported.source
         );
     }
 }

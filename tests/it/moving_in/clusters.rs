@@ -15,6 +15,8 @@ use crate::support::manager::Manager;
 use crate::support::wait::{comes_true, eventually};
 use crate::support::{reference, session};
 
+const ACCEPT_DATA_LOSS: &str = "--accept-loss=data";
+
 /// Real etcd sends no heartbeat while it syncs, so it needs a long election timeout.
 pub(super) fn plan() -> Plan {
     Plan::of(3).paced(100, 1_000)
@@ -43,12 +45,22 @@ async fn stop_with_three_lengths(cluster: &mut Cluster) -> [usize; 3] {
 
 /// Replaces a member's directory by the import of `from`, and returns what the tool printed.
 pub(super) fn import(cluster: &Cluster, member: usize, from: &Path) -> String {
+    try_import(cluster, member, from, &[]).unwrap()
+}
+
+/// Returns what the tool printed, as `Err` if it refused.
+fn try_import(
+    cluster: &Cluster,
+    member: usize,
+    from: &Path,
+    flags: &[&str],
+) -> Result<String, String> {
     let member = &cluster.members[member];
     let words =
         ["import", "--data-dir=data", "--name", &member.name, "--from", from.to_str().unwrap()];
-    let (is_done, said) = etcdutl(member.home(), &words);
-    assert!(is_done, "{said}");
-    said
+    let (is_done, said) = etcdutl(member.home(), &[&words[..], flags].concat());
+    assert_eq!(member.data().exists(), is_done, "{said}");
+    if is_done { Ok(said) } else { Err(said) }
 }
 
 /// Renames a member's directory, and returns the new path.
@@ -66,8 +78,7 @@ async fn logs_of_three_lengths_become_one_in_any_order_of_start() {
         let mut cluster = go_cluster(&reference::folder(), plan()).await;
         let by_length = stop_with_three_lengths(&mut cluster).await;
         for member in (0..3).filter(|_| is_imported) {
-            let said = import(&cluster, member, &set_aside(&cluster, member));
-            assert!(!said.contains("WARNING"), "{said}");
+            import(&cluster, member, &set_aside(&cluster, member));
         }
         let [first, second, last] = order.map(|rank| by_length[rank]);
         cluster.launch(first);
@@ -245,7 +256,7 @@ async fn a_cluster_that_has_grown_by_promotions_passes_preflight_and_converts() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs real etcd"]
-async fn an_imported_member_among_go_peers_says_so_and_a_foreign_log_draws_a_warning() {
+async fn an_imported_member_among_go_peers_says_so_and_a_foreign_log_needs_consent() {
     let mut cluster = go_cluster(&reference::patched(), plan()).await;
     cluster.kill(0);
     let old = set_aside(&cluster, 0);
@@ -256,10 +267,11 @@ async fn an_imported_member_among_go_peers_says_so_and_a_foreign_log_draws_a_war
 
     cluster.kill(1);
     set_aside(&cluster, 1);
-    assert_says(
-        &import(&cluster, 1, &old),
-        "acknowledged writes that only the other members have are NOT imported",
-    );
+    let refusal = try_import(&cluster, 1, &old, &[]).unwrap_err();
+    for text in ["Loss of data", "Import each member's own directory", ACCEPT_DATA_LOSS] {
+        assert_says(&refusal, text);
+    }
+    try_import(&cluster, 1, &old, &[ACCEPT_DATA_LOSS]).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -274,9 +286,17 @@ async fn v2_keys_in_a_cluster_are_imported_only_from_the_same_log() {
     cluster.same_everywhere().await;
     let [shortest, middle, longest] = stop_with_three_lengths(&mut cluster).await;
     let old = [shortest, middle, longest].map(|member| set_aside(&cluster, member));
-    for (member, from) in [(shortest, &old[0]), (middle, &old[2]), (longest, &old[2])] {
+    let refusal = try_import(&cluster, shortest, &old[0], &[]).unwrap_err();
+    assert_says(&refusal, "All members need the same Raft log");
+    let majority = ["--from", old[1].to_str().unwrap()];
+    let imports: [(usize, &Path, &[&str]); 3] = [
+        (shortest, &old[0], &[ACCEPT_DATA_LOSS]),
+        (middle, &old[2], &majority),
+        (longest, &old[2], &majority),
+    ];
+    for (member, from, flags) in imports {
         assert_says(
-            &import(&cluster, member, from),
+            &try_import(&cluster, member, from, flags).unwrap(),
             "import the same directories for every member",
         );
         cluster.launch(member);

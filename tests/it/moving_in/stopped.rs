@@ -76,7 +76,8 @@ fn a_cluster_is_imported_from_the_directory_of_one_member() {
     assert!(err(&refused).contains("on its own machine with --name NAME"), "{}", err(&refused));
     for member in &cluster.members {
         let name = format!("--name={}", member.name);
-        let imported = etcdutl(member.home(), &[&line[..], &[&name]].concat());
+        let imported =
+            etcdutl(member.home(), &[&line[..], &[&name, "--accept-loss=data"]].concat());
         assert!(imported.status.success(), "{}", err(&imported));
     }
     start_all(&real, &mut cluster);
