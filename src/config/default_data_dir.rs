@@ -19,8 +19,8 @@ const REMEDY: &str = "specify the directory to use with --data-dir or ETCD_DATA_
 /// belongs. Relative paths start at `directory`. Returns a note to log.
 ///
 /// # Errors
-/// Unless the default holds data: if several candidates do, one cannot be read, or a store has
-/// another member's name.
+/// If both the default and the file's directory hold data. Unless the default holds data: if
+/// several candidates do, one cannot be read, or a store has another member's name.
 pub(super) fn choose(
     stack: &mut Stack,
     directory: &Path,
@@ -45,8 +45,13 @@ pub(super) fn choose(
     if layer != Some(Layer::File) {
         candidates.extend(named.iter().map(PathBuf::as_path).chain(iter::once(volume)));
     }
-    // Earlier images have served this store whatever lay beside it, and an upgrade must continue.
     let found = with_data(inspect, candidates.clone()).unwrap_or_default();
+    // Either may be the newer one: the file's after a restore, the default's after an upgrade.
+    let is_configured_found = configured.as_ref().is_some_and(|dir| found.contains(dir));
+    if is_configured_found && found.len() > 1 {
+        return Err(format!("{} each hold data: {REMEDY}", listed(&found)));
+    }
+    // Earlier images have served this store whatever lay beside it, and an upgrade must continue.
     if found.contains(&default)
         || found.is_empty() && !with_data(inspect, vec![&default])?.is_empty()
     {

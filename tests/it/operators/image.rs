@@ -74,7 +74,7 @@ const FILE: &[&str] = &["--config-file=../file.yml"];
 
 #[test]
 fn the_default_of_the_image_hides_no_store() {
-    let cases: [(&[&str], &[&str], &str); 15] = [
+    let cases: [(&[&str], &[&str], &str); 14] = [
         (&[], &[], "volume/data"),
         (&["volume/data"], &[], "volume/data"),
         (&["volume/data", "volume/n1.etcd/", "volume/member/"], &[], "volume/data"),
@@ -87,7 +87,6 @@ fn the_default_of_the_image_hides_no_store() {
         (&["file", "volume/n1.etcd"], FILE, "file"),
         // Earlier images overrode the file with this directory.
         (&["volume/data"], FILE, "volume/data"),
-        (&["volume/data", "file"], FILE, "volume/data"),
         (&["volume/data", "volume/n1.etcd"], &[], "volume/data"),
         (&["volume/data", "volume"], &[], "volume/data"),
         (&["volume/data", "volume/n1.etcd"], &["--data-dir=named"], "named"),
@@ -99,7 +98,8 @@ fn the_default_of_the_image_hides_no_store() {
 
 #[test]
 fn the_image_does_not_guess_between_stores() {
-    let cases: [(&[&str], &[&str], &str); 2] = [
+    let cases: [(&[&str], &[&str], &str); 3] = [
+        (&["volume/data", "file"], FILE, "file and volume/data each hold data"),
         (&["volume/n1.etcd", "volume"], &[], "volume/n1.etcd and volume each hold data"),
         (&["volume/n2.etcd"], &[], "with another --name in volume/n2.etcd"),
     ];
