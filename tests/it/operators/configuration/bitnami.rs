@@ -104,7 +104,7 @@ export ETCD_DEFAULT_DATA_DIR=/volume/data
 show() { unshare --root=root /etcd config show 2>&1; }
 data() { show | sed -n 's/^data-dir  *\([^ ]*\).*/\1/p'; }
 data
-mkdir -p root/volume/data/member/wal; data
+mkdir -p root/volume/data/member; touch root/volume/data/member/data; data
 echo 'data-dir: /file' > root/opt/bitnami/etcd/conf/etcd.yaml; rm -r root/volume
 export "$(show | grep -o 'ETCD_CONFIG_FILE=[^"]*')"; data
 "#;
