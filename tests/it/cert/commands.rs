@@ -158,6 +158,11 @@ fn an_interrupted_run_is_continued() {
     assert!(refused.stderr.contains("server.key is missing; --force"), "{}", refused.stderr);
 }
 
+/// Whether the file belongs to one set of CAs, unlike their records and the `.gitignore`.
+fn is_of_set(certs: &CertDir, path: &std::path::Path) -> bool {
+    !path.starts_with(certs.path("ca/issued")) && path != certs.path(".gitignore")
+}
+
 #[test]
 fn only_init_force_replaces_existing_files() {
     let certs = CertDir::ready();
@@ -166,9 +171,7 @@ fn only_init_force_replaces_existing_files() {
     assert!(certs.contents() == before, "an issued certificate was replaced");
     let forced = certs.run(&["init", "--force"]).good();
     assert!(!forced.stdout.contains("kept"), "{}", forced.stdout);
-    for (path, bytes) in
-        before.iter().filter(|(path, _)| !path.starts_with(certs.path("ca/issued")))
-    {
+    for (path, bytes) in before.iter().filter(|(path, _)| is_of_set(&certs, path)) {
         assert!(std::fs::read(path).unwrap() != *bytes, "{} is the old one", path.display());
     }
     assert_eq!(certs.run(&["status"]).code, Some(0));
@@ -347,9 +350,7 @@ fn init_set_creates_files_marked_as_insecure() {
     let certs = CertDir::new();
     let set = concat!(env!("CARGO_MANIFEST_DIR"), "/certs-dev/set.yml");
     certs.run(&["init", "--set", set]).good();
-    for (path, _) in
-        certs.contents().iter().filter(|(path, _)| !path.starts_with(certs.path("ca/issued")))
-    {
+    for (path, _) in certs.contents().iter().filter(|(path, _)| is_of_set(&certs, path)) {
         assert!(path.to_str().unwrap().ends_with(".insecure"), "{}", path.display());
     }
     for name in ["nodes/infra3/peer.key", "clients/app.key", "strangers/stranger.key"] {
