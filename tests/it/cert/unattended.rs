@@ -207,7 +207,7 @@ fn preparing_again_changes_nothing_and_a_token_is_for_one_machine() {
     let made = run(PREPARE).good();
     assert_eq!(made.json()["changed"], true);
     assert_no_secret(&made.stdout);
-    assert_eq!(out.contents().len(), 5);
+    assert_eq!(out.contents().len(), 6);
     assert_eq!(["root.key", "db1.token", "db2.token"].map(|name| out.mode(name)), [0o600; 3]);
 
     let own = address::reserve();
