@@ -392,3 +392,27 @@ fn init_warns_of_each_flag_of_the_server_that_it_does_not_write() {
         assert!(warnings.contains(remedy), "{warnings}");
     }
 }
+
+#[test]
+fn init_writes_no_configuration_that_lacks_a_given_protection() {
+    for flag in ["--encryption-key=master.key", "--audit-log-output=audit.log"] {
+        let certs = CertDir::new();
+        let refused = certs.run(&["init", "--address=db1.example.org", flag]);
+        assert_ne!(refused.code, Some(0));
+        assert!(refused.stderr.contains("would run without it"), "{}", refused.stderr);
+        assert!(!certs.path("ca.crt").exists());
+    }
+}
+
+#[test]
+fn issue_fails_if_it_keeps_a_certificate_without_a_requested_name() {
+    let certs = CertDir::new();
+    certs.run(&["init"]).good();
+    let issue = ["issue", "server", "db2", "--out=db2"];
+    certs.run(&issue).good();
+    certs.run(&issue).good();
+    let kept = certs.run(&[&issue[..], &["--san=db2.example.org"]].concat());
+    assert_eq!(kept.code, Some(1), "{}", kept.stderr);
+    assert!(kept.stderr.contains("--force"), "{}", kept.stderr);
+    certs.run(&[&issue[..], &["--san=db2.example.org", "--force"]].concat()).good();
+}

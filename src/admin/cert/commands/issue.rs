@@ -217,8 +217,8 @@ pub(crate) fn hosts(purpose: Purpose, name: &str, more: Vec<String>) -> Vec<Stri
     hosts
 }
 
-/// Reports the certificate's SANs, and warns if an existing certificate that was kept lacks a
-/// requested one.
+/// Reports the certificate's SANs, and fails the command if an existing certificate that was kept
+/// lacks a requested one.
 fn report_names(files: &Files, leaf: &Leaf, report: &mut Report) -> Result<(), CommandError> {
     let info = context::certificates(&files.certificate)?;
     let Some(info) = info.first() else { return Ok(()) };
@@ -240,6 +240,7 @@ fn report_names(files: &Files, leaf: &Leaf, report: &mut Report) -> Result<(), C
     let missing: Vec<&str> =
         leaf.hosts.iter().filter(|host| !info.is_for(host)).map(String::as_str).collect();
     if !missing.is_empty() {
+        report.code = 1;
         report.warn(format!(
             "the existing certificate {} was kept, but is not valid for {}; --force reissues the \
              certificate",

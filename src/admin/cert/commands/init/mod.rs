@@ -152,6 +152,7 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
             return Ok(report);
         }
         refuse_other_member(args, context)?;
+        unused_flags::refuse_protections(args)?;
     }
     if let Some(flag) = [&OLD_CA_KEY, &OLD_CA].iter().find(|flag| args.is_given(flag)) {
         return Err(CommandError::Usage(format!(
