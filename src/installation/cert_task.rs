@@ -16,9 +16,7 @@ pub enum CertTask<'a> {
     /// Move the service from localhost to an address.
     SetAddress,
     /// The commands that join ask for their token.
-    Join {
-        token: &'a str,
-    },
+    Join,
     /// Join under a new name, without what the machine has.
     JoinAnew {
         now: bool,
@@ -82,8 +80,6 @@ pub enum CertTask<'a> {
 }
 
 impl CertTask<'_> {
-    pub const JOIN: Self = Self::Join { token: "" };
-
     /// A token for one more member, which also issues.
     pub const ADD_ISSUER: Self =
         Self::CreateMemberToken { name: "NAME", can_issue: true, standby: false };
@@ -115,8 +111,7 @@ impl CertTask<'_> {
             Self::InitCertificates => "cert init",
             Self::InitAtAddress => "init --name NAME --address ADDRESS",
             Self::SetAddress => "init --address ADDRESS --now",
-            Self::Join { token: "" } => "join",
-            Self::Join { token } => &format!("join {token}"),
+            Self::Join => "join",
             Self::JoinAnew { now } => &format!("join --force{}", switch(" --now", now)),
             Self::JoinAsApplication { owner } => &format!("join --owner {}", shell_word(owner)),
             Self::Rejoin { force } => &format!("rejoin -{}", switch(" --force", force)),

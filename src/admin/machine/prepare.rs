@@ -248,7 +248,7 @@ impl Manifest {
                  prepare` again with a new --out directory"
             ));
         } else {
-            let join = CertTask::JOIN.without_dir() + " --token-file NAME.token";
+            let join = CertTask::Join.without_dir() + " --token-file NAME.token";
             report.next(&[format!(
                 "before the tokens expire at {expiry}, run on all machines together:\n{join} --now"
             )]);

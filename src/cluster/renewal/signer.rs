@@ -128,7 +128,7 @@ impl Renewal<'_> {
             ),
             (Signer::Remote { .. }, Reason::Revoked | Reason::OtherKey) => Some(
                 "run `etcd cert token create` on a machine that has the CA keys, and then `etcd \
-                 join TOKEN --force` here, with the same flags as when this machine first joined",
+                 join --force` here, with the same flags as when this machine first joined",
             ),
             _ => None,
         }

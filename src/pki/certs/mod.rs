@@ -70,7 +70,7 @@ pub enum CertError {
     #[error(
         "the CA keys in {path} no longer match the CAs that this machine trusts; if the CAs were \
          replaced on another machine, run `etcd cert token create --role member --name NAME \
-         --can-issue` on that machine, then `etcd join TOKEN` on this machine"
+         --can-issue` on that machine, then `etcd join` on this machine"
     )]
     Superseded { path: PathBuf },
     #[error(

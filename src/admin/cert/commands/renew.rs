@@ -4,6 +4,7 @@ use serde_json::json;
 
 use crate::args::Args;
 use crate::cert::context::{self, Context, short_duration};
+use crate::cert::gitignore;
 use crate::error::CommandError;
 use crate::flags::{KEY_TYPE, PKI_DIR};
 use crate::handler::{command, perform};
@@ -98,6 +99,9 @@ fn renew(layout: &Layout, args: &Args, context: &Context) -> Result<Report, Comm
     let more = context::sans(args, &SAN)?;
     let life = args.ttl(&TTL)?;
     let leaves = selected(layout, args)?;
+    if !leaves.is_empty() {
+        gitignore::cover_pki(layout);
+    }
     let pki = Pki::open(layout.clone(), context.now);
     let can_sign = layout.has_ca() && !pki.as_ref().is_err_and(CertError::is_out_of_service);
     if !can_sign && let Some(mut known) = IssuerAddress::read(&layout.issuer())? {

@@ -198,10 +198,7 @@ fn describe(token: &Token, record: &Record, installation: &Installation) -> Repo
     let now = if installation.is_packaged() && role == Role::Member { " --now" } else { "" };
     let start = Advice::StartIssuer { listen: None }.instruction(installation);
     report.note_next(&[
-        format!(
-            "enter the token on the new machine:  {}{now}",
-            CertTask::JOIN.without_dir()
-        ),
+        format!("enter the token on the new machine:  {}{now}", CertTask::Join.without_dir()),
         format!(
             "the issuer must be reachable from the new machine at {}; if the issuer is not \
              running, {start}",

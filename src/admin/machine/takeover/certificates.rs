@@ -116,7 +116,7 @@ impl Takeover<'_> {
              Run `{}` on a member that has the CA keys, and then `{}` on this machine. If no member \
              has them any more, run `etcd cert transition abort` on {name}",
             self.token_command(),
-            CertTask::JOIN.without_dir()
+            CertTask::Join.without_dir()
         )))
     }
 

@@ -89,7 +89,7 @@ pub(crate) fn prepare(
              cluster has other members. Issue the certificates on the machine with the CA keys \
              (`etcd cert issue`, then copy nodes/NAME here), or run `{}`. If the cluster has no \
              CA yet, create the CA with `{}`",
-            CertTask::JOIN.command(layout.dir()),
+            CertTask::Join.command(layout.dir()),
             CertTask::Init.command(layout.dir())
         )));
     }

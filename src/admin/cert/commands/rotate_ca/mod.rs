@@ -302,7 +302,7 @@ impl Rotation {
                 "the issuer at {url} has only the old CA keys; if that machine is still trusted, \
                  run `{}` here, and then {} on that machine to give it the new keys",
                 CertTask::ADD_ISSUER.command(self.layout.dir()),
-                CertTask::Join { token: "TOKEN" }.elsewhere(self.layout.dir())
+                CertTask::Join.elsewhere(self.layout.dir())
             ));
         }
         report.next(&next);

@@ -112,7 +112,7 @@ impl Overview {
 
     /// What the operator does next in an open transition.
     pub(crate) fn next_steps(&self) -> Vec<String> {
-        let join = CertTask::JOIN.without_dir();
+        let join = CertTask::Join.without_dir();
         let mut steps = Vec::new();
         for member in self.members.iter().filter(|it| it.reported().is_none()) {
             let name = &member.name;
