@@ -52,10 +52,11 @@ make_tree() { # TREE
   make_completions "$work/completions"
   make_manuals "$work/man"
   for name in "${programs[@]}"; do put 755 "$work/bin/$name" "$tree/usr/bin/$name"; done
-  for name in "$source"/systemd/*.{service,timer}; do put 644 "$name" "$tree/usr/lib/systemd/system/$(basename "$name")"; done
+  for name in "$source"/systemd/*.{service,timer,path}; do put 644 "$name" "$tree/usr/lib/systemd/system/$(basename "$name")"; done
   put 755 "$source/systemd/etcd-generator" "$tree/usr/lib/systemd/system-generators/etcd-generator"
   put 644 "$source/systemd/90-etcd.preset" "$tree/usr/lib/systemd/system-preset/90-etcd.preset"
   put 755 "$packaging/replace-go-etcd" "$tree/usr/lib/etcd/replace-go-etcd"
+  put 755 "$packaging/prepare-backups" "$tree/usr/lib/etcd/prepare-backups"
   put 755 "$packaging/prepare-timers" "$tree/usr/lib/etcd/prepare-timers"
   put 644 "$packaging/sysusers.conf" "$tree/usr/lib/sysusers.d/etcd.conf"
   # firewalld's own package has the names etcd-client and etcd-server.

@@ -49,10 +49,12 @@ find usr/share/doc -type f -printf '%%%%doc /%%p\n' >>%{_topdir}/completions
 %{_unitdir}/etcd-backup.service
 %{_unitdir}/etcd-backup.timer
 %{_unitdir}/etcd-backup-first.timer
+%{_unitdir}/etcd-backup-key.path
 %{_unitdir}/etcd-discovery.service
 /usr/lib/systemd/system-generators/etcd-generator
 /usr/lib/systemd/system-preset/90-etcd.preset
 %dir /usr/lib/etcd
+/usr/lib/etcd/prepare-backups
 /usr/lib/etcd/prepare-timers
 /usr/lib/etcd/replace-go-etcd
 /usr/lib/sysusers.d/etcd.conf
@@ -95,7 +97,11 @@ passes_preflight() (
   unpack_program || exit
   # With a setting of its own, it would not check the service.
   for name in $(env | sed -n 's/^\(ETCD_[A-Z0-9_]*\)=.*/\1/p'); do unset "$name"; done
-  settings=$("$program" config show 2>&1) || { echo "$settings"; exit 1; }
+  # Beside a configuration file, a variable that refuses the start does no harm: replace-go-etcd drops it.
+  settings=$("$program" config show 2>&1) || case $settings in
+  *"note: loaded server configuration from "*) ;;
+  *) echo "$settings"; exit 1 ;;
+  esac
   case $settings in
   *"ExecStart runs another program"*) echo "etcd: etcd.service starts a script, whose flags are unknown"; exit 1 ;;
   esac
@@ -192,6 +198,7 @@ Check the owners of /var/lib/etcd, /var/log/etcd and /etc/etcd/pki. If the packa
 TEXT
   exit 1
 fi
+/usr/lib/etcd/prepare-backups || :
 if [ -n "$old" ]; then
   /usr/lib/etcd/replace-go-etcd "$old" checked
   exit

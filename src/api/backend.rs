@@ -20,6 +20,7 @@ use etcd_config as config;
 use etcd_consensus::lessor::Lessor;
 use etcd_consensus::{self as consensus, LinearReader, Node, Proposer};
 use etcd_proto::etcdserverpb::{AlarmType, Member};
+use etcd_snapshot::at_rest::BackupKey;
 use etcd_snapshot::attachment_source::AttachmentSource;
 use etcd_state::logins::{Passwords, Provider};
 use etcd_state::reader::Hash;
@@ -71,6 +72,8 @@ pub struct Backend {
     pub settings: config::Member,
     /// The master key that the data directory is under; `None` for plaintext.
     pub master_key_id: Option<String>,
+    /// What the backups of an encrypted member are encrypted to.
+    pub backup_key: Option<BackupKey>,
     pub attachments: AttachmentSource,
     /// Creates tracing spans; present only with `--enable-distributed-tracing`.
     pub tracer: Option<Tracer>,

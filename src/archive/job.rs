@@ -18,6 +18,7 @@ use super::folder;
 use super::history::{Point, Source};
 use super::names::{SegmentName, SnapshotName, TimelineId};
 use super::seal::unseal;
+use super::sealed_keys;
 use super::verify::Verdict;
 use etcd_proto::archive::Record;
 use etcd_snapshot::SnapshotError;
@@ -70,8 +71,13 @@ impl Job {
     ) -> Result<R, ArchiveError> {
         let source = source.clone();
         let report = Box::new(report);
-        let job = Self { source, runtime: Handle::current(), stop, report };
-        match tokio::task::spawn_blocking(move || work(&job)).await {
+        let mut job = Self { source, runtime: Handle::current(), stop, report };
+        let running = move || {
+            let Source { store, identities, .. } = &job.source;
+            job.source.identities = job.wait(sealed_keys::unseal(store, identities))?;
+            work(&job)
+        };
+        match tokio::task::spawn_blocking(running).await {
             Ok(done) => done,
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             Err(_) => Err(ArchiveError::Interrupted),

@@ -24,6 +24,7 @@ pub mod restore;
 pub mod retention;
 mod scratch;
 mod seal;
+mod sealed_keys;
 mod select;
 pub mod settings;
 pub mod store;

@@ -20,6 +20,8 @@ pub const REQUEST: &str = "snapshot-request";
 /// The folders of the numbered objects that replace [`HEARTBEAT`] and [`REQUEST`] in a bucket.
 pub(crate) const HEARTBEAT_SERIES: &str = "heartbeats";
 pub(crate) const REQUEST_SERIES: &str = "requests";
+/// The folder of the members' sealed backup keys.
+pub(crate) const SEALED_KEYS: &str = "keys";
 /// The start of the name of an object that holds many segments.
 pub const MERGED: &str = "merged-";
 

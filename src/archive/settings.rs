@@ -20,6 +20,8 @@ use etcd_snapshot::encryption::Recipients;
 const DAY: u64 = 86_400;
 const DEFAULT_KEEP_FOR: u64 = 7 * DAY;
 const DEFAULT_KEEP_SNAPSHOTS: usize = 2;
+/// Stands for the fingerprints of the members' backup keys, which change without an operator.
+const MEMBER_KEYS: &str = "members";
 
 /// The retention flags that were given.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -127,6 +129,21 @@ impl Settings {
         self.encrypted = !self.keys.is_empty();
     }
 
+    /// Whether the archive is encrypted to the members' backup keys.
+    pub(super) fn has_member_keys(&self) -> bool {
+        self.keys == [MEMBER_KEYS]
+    }
+
+    /// Takes over the members' backup keys, unless an operator has chosen others.
+    pub(super) fn admit_member_keys(&mut self) -> Result<(), ArchiveError> {
+        if !self.keys.is_empty() && !self.has_member_keys() {
+            return self.admit_keys(&Recipients::default());
+        }
+        self.keys = vec![MEMBER_KEYS.to_owned()];
+        self.encrypted = true;
+        Ok(())
+    }
+
     /// Takes over an agent's keys if one of them is new to the archive. Fewer keys, or a former one,
     /// are what a forgotten flag or a forgotten machine looks like, and are refused.
     pub(super) fn admit_keys(&mut self, recipients: &Recipients) -> Result<(), ArchiveError> {
@@ -186,6 +203,7 @@ impl fmt::Display for Settings {
         let Retention { age, count } = self.retention();
         match (self.encrypted, self.keys.len()) {
             (false, _) => f.write_str("not encrypted")?,
+            _ if self.has_member_keys() => f.write_str("encrypted with the master keys")?,
             (true, 0 | 1) => f.write_str("encrypted")?,
             (true, keys) => write!(f, "encrypted to {keys} keys")?,
         }

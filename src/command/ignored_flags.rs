@@ -49,10 +49,14 @@ const OFFLINE: [&str; 11] = [
 const NEEDS: [(&str, &[&str], &[&str]); 2] = [
     (
         "etcdctl undo",
-        &["archive", "identity", "scratch-dir"],
+        &["archive", "encryption-key", "encryption-old-keys", "identity", "scratch-dir"],
         &["deletion", "to-revision", "to-time"],
     ),
-    ("etcdctl undo", &["identity", "scratch-dir"], &["archive"]),
+    (
+        "etcdctl undo",
+        &["encryption-key", "encryption-old-keys", "identity", "scratch-dir"],
+        &["archive"],
+    ),
 ];
 
 /// `typed` has the flags of the command line alone. A variable is there for other commands too, so

@@ -94,7 +94,7 @@ pub use given::Given;
 #[doc(hidden)]
 pub use load::Launch;
 #[doc(hidden)]
-pub use member_file::{MemberFile, RecordedMember};
+pub use member_file::{MemberFile, RecordedMember, awaited_recovery_file};
 #[doc(hidden)]
 pub use pki::near_quota_file;
 #[doc(hidden)]

@@ -39,6 +39,11 @@ pub struct RecordedMember {
 }
 
 #[doc(hidden)]
+/// The marker of a machine that has the CAs of a lost cluster, and not yet its data.
+pub fn awaited_recovery_file(member_file: &Path) -> PathBuf {
+    member_file.with_file_name("awaits-recovery")
+}
+
 impl MemberFile {
     /// `None` if there is no such file.
     pub fn read(path: &Path) -> io::Result<Option<Self>> {

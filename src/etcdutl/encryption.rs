@@ -10,12 +10,14 @@ use etcd_storage::encryption::MasterKeys;
 
 pub const KEY: Flag<String> = Flag::new(
     "encryption-key",
-    "master key of the data directory: a key file, credential:NAME or kms:SOCKET",
+    "master key of the data directory or the backup: a key file, credential:NAME or kms:SOCKET",
 );
-pub(crate) const OLD_KEYS: Flag<Vec<String>> =
+pub const OLD_KEYS: Flag<Vec<String>> =
     Flag::new("encryption-old-keys", "previous master keys, used only for decryption");
 pub const IDENTITY: Flag<Vec<String>> =
     Flag::new("identity", "files with the age private keys of an encrypted backup");
+pub const PLAINTEXT: Flag<bool> =
+    Flag::new("plaintext", "do not encrypt the backup, even if the member encrypts its data");
 pub const ENCRYPT_TO: Flag<Vec<String>> =
     Flag::new("encrypt-to", "age public keys (age1...) to encrypt to");
 
@@ -37,9 +39,11 @@ pub fn master_keys(values: &Values) -> Result<MasterKeys, Failure> {
         .map_err(|error| Failure::new(ExitKind::Error, error.to_string()))
 }
 
+/// Loads [`IDENTITY`], and the master keys if the command has their flags.
 pub fn identities(values: &Values) -> Result<Identities, Failure> {
     let paths: Vec<PathBuf> = values.get(&IDENTITY).into_iter().map(PathBuf::from).collect();
-    Identities::read(&paths).map_err(Failure::bad_args)
+    let masters = if values.declares(&KEY) { master_keys(values)? } else { MasterKeys::default() };
+    Ok(Identities::read(&paths).map_err(Failure::bad_args)?.with_master_keys(masters))
 }
 
 pub fn recipients(values: &Values) -> Result<Recipients, Failure> {

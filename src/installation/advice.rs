@@ -76,8 +76,6 @@ pub enum Advice {
     MakeBackup,
     /// Make a backup now, and every day.
     EnableBackups,
-    EncryptBackups,
-    EncryptArchive,
     StartArchive,
     ReadBackupLog,
     /// `flags` are those of the connection, quoted for a shell.
@@ -127,8 +125,6 @@ impl Advice {
             Self::FinishTransition => "finish-transition",
             Self::MakeBackup => "make-backup",
             Self::EnableBackups => "enable-backups",
-            Self::EncryptBackups => "encrypt-backups",
-            Self::EncryptArchive => "encrypt-archive",
             Self::StartArchive => "start-archive",
             Self::ReadBackupLog => "read-backup-log",
             Self::Client { task, .. } => task.kind(),
@@ -154,7 +150,10 @@ impl Advice {
             Self::Unset { name } => configure(on, name, None),
             Self::Rejoin => on.member_command("rejoin"),
             Self::Recover => on.member_command("recover"),
-            Self::RecoverBackup => on.member_command("recover BACKUP"),
+            Self::RecoverBackup => {
+                let backup = on.newest_backup_arguments();
+                on.member_command(&format!("recover {}", backup.as_deref().unwrap_or("BACKUP")))
+            }
             Self::Leave { member } => cert(CertTask::Leave { member }),
             Self::RejoinWithToken => {
                 let file = on.launch.file().filter(|_| on.unit().is_none());
@@ -163,7 +162,7 @@ impl Advice {
                         + &flag("config-file", file.as_deref()),
                 )
             }
-            Self::Join => Some(cert(CertTask::JOIN)? + on.unit().map_or("", |_| " --now")),
+            Self::Join => Some(cert(CertTask::Join)? + on.unit().map_or("", |_| " --now")),
             Self::SaveStore { file } => Some(save_store(on, file)),
             Self::OwnFiles => {
                 chown_command(&on.load().ok()?.config, account(on)?, &on.launch.directory)
@@ -204,17 +203,6 @@ impl Advice {
             Self::EnableBackups => {
                 backup("systemctl enable --now etcd-backup.timer && systemctl start etcd-backup")
             }
-            Self::EncryptBackups => backup(
-                "key=$(etcdctl archive keygen backup.identity) && \
-                 echo \"BACKUP_ENCRYPT_TO=$key\" >> /etc/etcd/backup.conf && \
-                 systemctl start etcd-backup",
-            ),
-            Self::EncryptArchive => with_unit(
-                "etcd-archive.service",
-                "key=$(etcdctl archive keygen archive.identity) && \
-                 (umask 077 && echo \"ETCDCTL_ENCRYPT_TO=$key\" >> /etc/etcd/archive.conf) && \
-                 systemctl restart etcd-archive",
-            ),
             Self::StartArchive => with_unit(
                 "etcd-archive.service",
                 "systemctl enable etcd-archive && systemctl restart etcd-archive",
@@ -280,10 +268,6 @@ impl Advice {
             Self::ShowTransition | Self::FinishTransition => self.instruction(on),
             Self::MakeBackup => "save a snapshot with etcdctl".to_owned(),
             Self::EnableBackups => "run `etcdctl snapshot backup` every day".to_owned(),
-            Self::EncryptBackups => "encrypt the backups with --encrypt-to".to_owned(),
-            Self::EncryptArchive => "give `etcdctl archive run` an age public key with \
-                --encrypt-to"
-                .to_owned(),
             Self::StartArchive => "keep `etcdctl archive run` running".to_owned(),
             Self::ReadBackupLog => "read the backup job's log".to_owned(),
             Self::Client { task, flags } => format!("run `{}`", task.command(flags)),

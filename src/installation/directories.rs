@@ -18,12 +18,14 @@ use etcd_base::types::pki_files::DEFAULT_DIR as PKI;
 pub(crate) const DATA: &str = "/var/lib/etcd";
 pub(crate) const LOGS: &str = "/var/log/etcd";
 const ARCHIVE: &str = "/var/lib/etcd-archive";
+/// Apart from the data, so that whatever wipes `/var/lib/etcd*` leaves the snapshots.
+const BACKUPS: &str = "/var/backups/etcd-daily";
 const ISSUER_LOGS: &str = "/var/log/etcd-issuer";
 pub(crate) const ISSUER_PKI: &str = "/etc/etcd/pki-issuer";
 const MODE: u32 = 0o700;
 
 pub(crate) fn is_packages(dir: &Path) -> bool {
-    let all = [DATA, LOGS, ARCHIVE, ISSUER_LOGS, PKI, ISSUER_PKI];
+    let all = [DATA, LOGS, ARCHIVE, BACKUPS, ISSUER_LOGS, PKI, ISSUER_PKI];
     all.iter().any(|own| resolve(own.as_ref()) == dir)
 }
 
@@ -36,6 +38,7 @@ fn owned_by(unit: &str) -> &'static [&'static str] {
     match unit {
         "etcd.service" => &[PKI, DATA, LOGS],
         "etcd-archive.service" => &[ARCHIVE],
+        "etcd-backup.service" => &[BACKUPS],
         "etcd-issuer.service" => &[ISSUER_LOGS],
         _ => &[],
     }

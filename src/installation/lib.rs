@@ -4,6 +4,7 @@
 mod advice;
 mod cert_task;
 mod client_task;
+mod daily_backups;
 mod denial;
 mod description;
 mod directories;
@@ -14,6 +15,7 @@ mod private_tmp;
 mod process;
 mod raw_text;
 mod route;
+mod secret_files;
 mod selection;
 mod service_user;
 #[cfg(test)]
@@ -24,6 +26,7 @@ mod yaml_lines;
 pub use advice::{Advice, RotationStep, keygen_command, unit_commands};
 pub use cert_task::CertTask;
 pub use client_task::ClientTask;
+pub use daily_backups::backup_timestamp;
 pub use denial::Denial;
 pub use description::{Certificates, Installation, Starter};
 pub use directories::{prepare_directories, restore_pki_directories};

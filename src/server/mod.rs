@@ -3,6 +3,8 @@
 
 mod auth_tokens;
 mod awaited_call;
+#[cfg(feature = "tools")]
+mod backup_key;
 mod certificates;
 mod constant_metrics;
 mod conversion;

@@ -42,6 +42,7 @@ use etcd_consensus::{self as consensus, Node, PeerIdentity, Settings};
 use etcd_kubernetes::Pod;
 use etcd_lifecycle::origin::Origin;
 use etcd_net::transport::{Credentials, Inherited};
+use etcd_snapshot::at_rest::BackupKey;
 use etcd_snapshot::attachment_source::AttachmentSource;
 use etcd_state::Reader;
 use etcd_storage::applied_mark::AppliedMark;
@@ -79,7 +80,7 @@ pub(super) async fn start(
     let registry = registry(config);
     let reporter = StatusReporter::start(Arc::clone(notifier), supervisor);
     let opened = open(config, &registry, &reporter, inherited, supervisor).await?;
-    let Opened { stores, mut bound, entry, pod, access, audit } = opened;
+    let Opened { stores, mut bound, entry, pod, access, audit, backup_key } = opened;
     let Stores { mut data_dir, space, wal, recovered, machine, reader, compacts_near_quota } =
         stores;
     let config = &conversion::settings(config, entry.joins_3_3);
@@ -122,6 +123,7 @@ pub(super) async fn start(
         access: &access,
         audit: audit.clone(),
         compacts_near_quota,
+        backup_key,
     };
     let backend = Arc::new(backend(config, identity, &data_dir, &parts, health_receiver)?);
     // Start the certificate tasks before waiting for a quorum, because the cluster's CAs may have
@@ -235,6 +237,7 @@ struct Opened {
     pod: Option<Pod>,
     access: Authenticators,
     audit: Option<AuditLog>,
+    backup_key: Option<BackupKey>,
 }
 
 async fn open(
@@ -260,7 +263,12 @@ async fn open(
     let opener =
         StoreOpener { config, keys: &keys, access: &access, reporter, registry, supervisor };
     let (entry, stores) = Steps::new(&opener, &bound, pod.as_mut())?.run().await?;
-    Ok(Opened { stores, bound, entry, pod, access, audit })
+    // The key needs the age library, which only the feature `tools` has.
+    let backup_key = cfg_select! {
+        feature = "tools" => super::backup_key::load(config, &keys),
+        _ => None,
+    };
+    Ok(Opened { stores, bound, entry, pod, access, audit, backup_key })
 }
 
 /// Starts the peer and metrics listeners, which must work before there is a leader.
@@ -453,6 +461,7 @@ struct Shared<'a> {
     access: &'a Authenticators,
     audit: Option<AuditLog>,
     compacts_near_quota: bool,
+    backup_key: Option<BackupKey>,
 }
 
 fn backend(
@@ -493,6 +502,7 @@ fn backend(
         pod_urls: parts.pod.map(Pod::replica_urls),
         settings: config.member.clone(),
         master_key_id: data_dir.master_key_id().map(str::to_owned),
+        backup_key: parts.backup_key.clone(),
         attachments: AttachmentSource::of(config),
         tracer: start_tracer(config, parts)?,
         audit: parts.audit.clone(),

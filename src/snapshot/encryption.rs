@@ -1,5 +1,7 @@
 //! Encrypts snapshot files and the objects of an archive in the age format.
 
+use std::cell::OnceCell;
+use std::collections::HashSet;
 use std::io::{self, BufRead, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,15 +9,21 @@ use std::sync::Arc;
 use age::secrecy::ExposeSecret;
 use age::stream::{StreamReader, StreamWriter};
 use age::{Decryptor, Encryptor, IdentityFile};
+use age_core::format::{FileKey, Stanza};
 use zeroize::Zeroizing;
 
+use crate::at_rest::BackupKey;
+use crate::backup_key::SealedKey;
 use etcd_base::args::secret;
 use etcd_base::files;
 use etcd_base::types::signatures::FIPS;
+use etcd_storage::encryption::MasterKeys;
 
 const MAGIC: &[u8] = b"age-encryption.org/";
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 const POST_QUANTUM_PREFIX: &str = "age1pq1";
+/// The type of the header stanza whose body is a [`SealedKey`]. Other readers of age skip it.
+const SEALED_KEY_TAG: &str = "etcd-backup-key";
 const NOT_IN_FIPS: &str = "this is a FIPS build, and age encryption is not FIPS-approved: use the \
                            object store's own encryption for backups";
 
@@ -44,6 +52,13 @@ impl Recipients {
             );
         }
         Ok(Self { keys, text: texts.join(",") })
+    }
+
+    /// Encrypts to a member's backup key, and puts the sealed key into each file.
+    pub fn of_member(key: &BackupKey) -> Result<Self, String> {
+        let mut recipients = Self::parse(std::slice::from_ref(&key.recipient))?;
+        recipients.keys.push(Arc::new(CarriedKey(key.sealed.clone())));
+        Ok(recipients)
     }
 
     pub fn is_empty(&self) -> bool {
@@ -90,6 +105,43 @@ fn recipient(text: &str) -> Result<Arc<Recipient>, String> {
     })
 }
 
+/// Writes a sealed key into the header.
+struct CarriedKey(String);
+
+impl age::Recipient for CarriedKey {
+    fn wrap_file_key(
+        &self,
+        _: &FileKey,
+    ) -> Result<(Vec<Stanza>, HashSet<String>), age::EncryptError> {
+        let body = self.0.clone().into_bytes();
+        let stanza = Stanza { tag: SEALED_KEY_TAG.to_owned(), args: Vec::new(), body };
+        Ok((vec![stanza], HashSet::new()))
+    }
+}
+
+/// Collects the sealed key from a header, and decrypts nothing.
+#[derive(Default)]
+struct KeyCollector(OnceCell<SealedKey>);
+
+impl age::Identity for KeyCollector {
+    fn unwrap_stanza(&self, stanza: &Stanza) -> Option<Result<FileKey, age::DecryptError>> {
+        if stanza.tag == SEALED_KEY_TAG {
+            let sealed = SealedKey::parse(str::from_utf8(&stanza.body).ok()?)?;
+            self.0.get_or_init(|| sealed);
+        }
+        None
+    }
+}
+
+/// The sealed key that the age file `input` carries, if any.
+pub(crate) fn carried_key(input: impl BufRead) -> Option<SealedKey> {
+    let collector = KeyCollector::default();
+    let keys = std::iter::once(&collector as &dyn age::Identity);
+    // This always fails, after the collector has seen the whole header.
+    drop(Decryptor::new_buffered(input).ok()?.decrypt(keys));
+    collector.0.into_inner()
+}
+
 /// A writer whose output is incomplete until [`Encrypting::finish`].
 pub enum Encrypting<W> {
     Plain(W),
@@ -130,6 +182,12 @@ pub enum DecryptError {
          key"
     )]
     WrongIdentity { object: String },
+    #[error(
+        "{object} is encrypted, and no given key opens it: specify the master key with \
+         --encryption-key or --encryption-old-keys. It is {masters}, or one that has replaced it. \
+         A backup that was made with --encrypt-to needs --identity instead"
+    )]
+    NoMasterKey { object: String, masters: String },
     #[error("{object} is damaged: {why}")]
     Damaged { object: String, why: String },
 }
@@ -145,19 +203,48 @@ impl DecryptError {
     }
 }
 
-/// The private keys to decrypt with.
+/// The keys to decrypt with.
 #[derive(Clone, Default)]
-pub struct Identities(Vec<Arc<Identity>>);
+pub struct Identities {
+    keys: Vec<Arc<Identity>>,
+    /// These open the sealed keys that backups carry.
+    masters: MasterKeys,
+    /// For the error message: the master keys that sealed keys need, and that were not given.
+    missing: Vec<String>,
+}
 
 impl Identities {
     /// Reads files as `age-keygen` writes them.
     pub fn read(paths: &[PathBuf]) -> Result<Self, String> {
-        let mut all = Vec::new();
+        let mut all = Self::default();
         for path in paths {
             let keys = identities(path).map_err(|why| format!("identity file {path:?}: {why}"))?;
-            all.extend(keys.into_iter().map(Arc::<Identity>::from));
+            all.keys.extend(keys.into_iter().map(Arc::<Identity>::from));
         }
-        Ok(Self(all))
+        Ok(all)
+    }
+
+    #[must_use]
+    pub fn with_master_keys(self, masters: MasterKeys) -> Self {
+        Self { masters, ..self }
+    }
+
+    /// Adds the private keys in `sealed`, and returns whether a master key has opened it. May block.
+    pub fn unseal(&mut self, sealed: &SealedKey) -> bool {
+        let why = match sealed.open(self.masters.all()) {
+            Ok(Some(file)) => {
+                let keys = parse_identities(file.as_bytes()).unwrap_or_default();
+                self.keys.extend(keys.into_iter().map(Arc::<Identity>::from));
+                return true;
+            }
+            Ok(None) => String::new(),
+            Err(error) => format!(" ({error})"),
+        };
+        let master = format!("the key with the ID {}{why}", sealed.master_id().escape_debug());
+        if !self.missing.contains(&master) {
+            self.missing.push(master);
+        }
+        false
     }
 
     /// Opens the age file `input`, which errors call `name`. Reading fails where it is damaged or
@@ -167,11 +254,14 @@ impl Identities {
         name: &str,
         input: R,
     ) -> Result<StreamReader<R>, DecryptError> {
-        let keys = self.0.iter().map(|key| key.as_ref() as &dyn age::Identity);
+        let keys = self.keys.iter().map(|key| key.as_ref() as &dyn age::Identity);
         let opened = Decryptor::new_buffered(input).and_then(|file| file.decrypt(keys));
         let object = name.to_owned();
         opened.map_err(|error| match error {
-            age::DecryptError::NoMatchingKeys if self.0.is_empty() => {
+            age::DecryptError::NoMatchingKeys if !self.missing.is_empty() => {
+                DecryptError::NoMasterKey { object, masters: self.missing.join(", or ") }
+            }
+            age::DecryptError::NoMatchingKeys if self.keys.is_empty() => {
                 DecryptError::NoIdentity { object }
             }
             age::DecryptError::NoMatchingKeys => DecryptError::WrongIdentity { object },
@@ -182,13 +272,17 @@ impl Identities {
 }
 
 fn identities(path: &Path) -> Result<Vec<Box<Identity>>, String> {
-    if FIPS {
-        return Err(NOT_IN_FIPS.to_owned());
-    }
     let file = files::open(path).map_err(|error| error.to_string())?;
     let mut file = io::BufReader::new(file);
     if file.fill_buf().is_ok_and(|start| start.starts_with(BYTE_ORDER_MARK)) {
         file.consume(BYTE_ORDER_MARK.len());
+    }
+    parse_identities(file)
+}
+
+fn parse_identities(file: impl BufRead) -> Result<Vec<Box<Identity>>, String> {
+    if FIPS {
+        return Err(NOT_IN_FIPS.to_owned());
     }
     let parsed = IdentityFile::from_buffer(file);
     let keys = parsed.map_err(|error| error.to_string())?.into_identities();
@@ -225,6 +319,12 @@ pub fn generate(is_post_quantum: bool) -> Result<KeyPair, String> {
     };
     let identity = ["# public key: ", &recipient, "\n", secret.expose_secret(), "\n"].concat();
     Ok(KeyPair { identity: Zeroizing::new(identity), recipient })
+}
+
+/// The public key of the private key on the first line of `identities`.
+pub(crate) fn recipient_of(identities: &str) -> Option<String> {
+    let key = identities.lines().next()?.parse::<age::x25519::Identity>().ok()?;
+    Some(key.to_public().to_string())
 }
 
 /// A new key pair for a test.

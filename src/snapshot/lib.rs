@@ -4,7 +4,7 @@
 //! |---|---|
 //! | write a file | [`export`], [`schema`], [`attachment_source`], `stopped_member` |
 //! | fetch one from a running cluster, with the changes that follow it | `download`, `cluster`, `spool`, [`at_rest`] |
-//! | encrypt and decrypt one | `encryption`, `snapshot_file` |
+//! | encrypt and decrypt one | `encryption`, `backup_key`, `snapshot_file` |
 //! | read one | [`contents`], [`known_schema`], [`status`], [`usage`] |
 //! | build a store from one | [`fill`], [`offline`], [`appender`], `restore`, `recovery` |
 //!
@@ -15,6 +15,8 @@ pub mod appender;
 pub mod at_rest;
 pub mod attachment_source;
 mod attachments;
+#[cfg(feature = "tools")]
+pub mod backup_key;
 #[cfg(feature = "tools")]
 pub mod cluster;
 pub mod contents;

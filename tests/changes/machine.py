@@ -36,7 +36,7 @@ class Machine(Host):
         # Empty without our CA.
         self.pki = "/etc/etcd/pki"
         self.has_issuer = True
-        self.backups = "/var/lib/etcd/backups"
+        self.backups = "/var/backups/etcd-daily"
         self.archive = "/var/lib/etcd-archive"
         self.services = {MEMBER}
         self.has_own_unit = False

@@ -24,6 +24,7 @@ back_to_installed() {
   systemctl daemon-reload
   cp -a /guest/etc-etcd /etc/etcd
   find /var/lib/etcd /var/lib/etcd-archive -mindepth 1 -delete
+  rm -rf /var/backups/etcd-daily
 }
 
 # After every block the service serves as before, and nothing of its files is another user's.

@@ -5,13 +5,16 @@ rpm_version() { rpm --query --queryformat '%{VERSION}-%{RELEASE}' etcd; }
 deb_version() { dpkg-query --show --showformat '${Version}' etcd; }
 
 updates_running_service() { # COMMAND-THAT-PRINTS-THE-VERSION COMMAND-THAT-UPDATES...
-  local old new own pid files keys commit
+  local old new own pid files keys commit backup
   # As an installation from before the default backups, whatever the previous version is.
   rm -f /etc/etcd/backup-defaults.conf
   systemctl daemon-reload
   echo '#edited' >>/etc/etcd/etcd.conf
   bash -e /guest/blocks/start
   etcdctl put before update >/dev/null
+  systemctl start etcd-backup
+  backup=$(find /var/lib/etcd /var/backups -name 'etcd-*Z.db' -printf %f)
+  install -m 644 /dev/stdin /etc/etcd/archive.conf <<<AWS_SECRET_ACCESS_KEY=secret
   old=$("$1") pid=$(shows MainPID) files=$(cksum /etc/etcd/etcd.conf /etc/etcd/pki/*.crt)
   keys=$(cksum /etc/etcd/pki/ca/*.key)
   # Without the issuer's unit the keys are the member's, and the update has to take them away.
@@ -36,6 +39,10 @@ updates_running_service() { # COMMAND-THAT-PRINTS-THE-VERSION COMMAND-THAT-UPDAT
   refused systemctl is-active etcd-backup.timer
   refused test -e /etc/etcd/backup-defaults.conf
   ok "the update has not turned backups on"
+  [ "$(stat --format='%a %U' /var/backups/etcd-daily{,"/$backup"} | xargs)" = '700 etcd 600 etcd' ]
+  refused test -e /var/lib/etcd/backups
+  [ "$(stat --format=%a /etc/etcd/archive.conf)" = 640 ]
+  ok "the snapshots have left the data directory, and archive.conf is closed"
   own=${new#*+} commit=$(etcd --version | sed -n 's/^Git SHA: //p')
   journalctl --sync
   journalctl --output=cat "_PID=$pid" | grep -F "\"version\":\"${own%-*}\",\"git-sha\":\"$commit\"" >/dev/null
@@ -49,6 +56,8 @@ updates_by_yum() {
   printf '[base]\nname=base\nbaseurl=file:///srv/theirs\ngpgcheck=0\n' >/etc/yum.repos.d/base.repo
   cp /guest/blocks/repository /etc/yum.repos.d/etcd.repo
   updates_running_service rpm_version yum --quiet update
+  recovers_after_a_wipe
+  closes_a_file_with_a_password
 }
 
 updates_by_apt() {
@@ -56,4 +65,6 @@ updates_by_apt() {
   sed -i 's|/srv/previous|/srv/etcd|' /etc/apt/sources.list.d/etcd.list
   apt-get -qq update
   updates_running_service deb_version apt-get -qq upgrade
+  backups_follow_encryption
+  recovers_after_a_wipe
 }

@@ -16,8 +16,9 @@ pub(crate) static COMMAND: Command = Command {
     description: "\
 etcd-setup@.service runs this as root before each start of a service of the package. It creates
 the package's directories and gives them to the user of UNIT, and lets that user know the unit's
-settings. If the sandbox, an owner or a mode denies UNIT a path or a port, the command writes the
-cause and the cure to the journal of UNIT. If UNIT is running, the command does nothing.",
+settings. It closes a file with the secrets of a backup service to other users. If the sandbox, an
+owner or a mode denies UNIT a path or a port, the command writes the cause and the cure to the
+journal of UNIT. If UNIT is running, the command does nothing.",
     hidden: true,
     example: "config setup etcd.service",
     inherited: &[OUTPUT.spec, WRITE_OUT.spec],
@@ -40,8 +41,12 @@ fn run(args: &Args, _: &Context) -> Result<Report, CommandError> {
     }
     let user = ServiceUser::named(user.as_deref(), group.as_deref()).ok();
     let mut errors: Vec<_> = user.iter().flat_map(|user| prepare_directories(unit, user)).collect();
-    let denial = Installation::of_found(&service).map_err(CommandError::Failed)?.denial();
-    let denial = denial.map(|denial| denial.to_string());
+    let installation = Installation::of_found(&service).map_err(CommandError::Failed)?;
+    // The member's own files are read by commands of other users.
+    if unit != "etcd.service" {
+        errors.extend(installation.close_secret_files());
+    }
+    let denial = installation.denial().map(|denial| denial.to_string());
     if let Some(ServiceUser { uid, .. }) = user {
         // systemd also says so after harmless changes, so this is shown only if the start fails.
         let text = denial.clone().or_else(|| systemctl::pending_reload(unit)).unwrap_or_default();

@@ -115,7 +115,7 @@ impl Adoption {
             ));
         }
         self.backup_file = file;
-        let mut present = Policy::of_backup_unit(unit, Path::new(Policy::BACKUP_NOTE));
+        let present = Policy::of_backup_unit(unit, Path::new(Policy::BACKUP_NOTE));
         let of_unit = format!("{}:", unit.unit.display());
         let is_own = |at: &String| !at.starts_with(&of_unit) && !at.contains(BACKUP_DEFAULTS);
         for item in Item::BACKUPS {
@@ -126,19 +126,7 @@ impl Adoption {
                 self.keep(item, own, value);
             } else {
                 self.backups.push((item.name(), value.to_owned()));
-                present.set(item, value);
             }
-        }
-        if policy.is_encrypted() == Some(true)
-            && present.get(Item::BackupByDefault) == Some("true")
-            && present.get(Item::BackupRecipients) == Some(Policy::UNSET)
-            && present.get(Item::BackupPlaintext) == Some("false")
-        {
-            self.warnings.push(format!(
-                "because the data is encrypted at rest, this machine's daily backups fail until \
-                 you set BACKUP_ENCRYPT_TO or BACKUP_PLAINTEXT=true in {}",
-                self.backup_file.display()
-            ));
         }
         Ok(())
     }

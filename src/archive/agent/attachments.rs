@@ -53,12 +53,12 @@ impl<'a> AttachmentsPoll<'a> {
     }
 
     async fn store(&mut self, json: String, time: Time) -> Result<u64, ArchiveError> {
-        let Agent { store, settings, .. } = self.timeline.agent;
+        let Agent { store, keys, .. } = self.timeline.agent;
         let saved = match self.saved.take() {
             Some(saved) if saved.json == json && saved.at.elapsed() < RECHECK_INTERVAL => saved,
             _ => {
                 let id = self.timeline.id;
-                let sequence = save(store, &settings.recipients, id, time, &json).await?;
+                let sequence = save(store, &keys.recipients(), id, time, &json).await?;
                 Saved { json, sequence, at: Instant::now() }
             }
         };

@@ -26,7 +26,7 @@ impl Agent {
     /// The archive's settings with this agent's keys, or why it must not write to this archive.
     pub(super) async fn admitted(&self) -> Result<Settings, ArchiveError> {
         let mut settings = Settings::read(&self.store).await?;
-        settings.admit_keys(&self.settings.recipients)?;
+        self.admit_keys(&mut settings)?;
         Ok(settings)
     }
 
@@ -85,7 +85,7 @@ impl Agent {
         if let Some(stored) = &stored {
             known.clone_from(stored);
         }
-        known.admit_keys(&self.settings.recipients)?;
+        self.admit_keys(known)?;
         // Any other write could undo what `archive configure` has changed meanwhile.
         if stored.as_ref() == Some(known) { Ok(()) } else { known.write(&self.store).await }
     }

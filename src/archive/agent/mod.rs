@@ -3,13 +3,14 @@
 //! `election` makes it the active one. `changes` then feeds a watch into the `timeline`, `metadata`
 //! adds what no watch reports, `uploads` takes the sealed segments to the store, and `snapshots`
 //! saves the whole state from time to time, and `maintenance` prunes and merges. Until then `standby`
-//! checks the active agent's work.
+//! checks the active agent's work. `keys` chooses what all of it is encrypted to.
 
 mod attachments;
 mod changes;
 mod continuity;
 mod election;
 mod feed;
+mod keys;
 mod maintenance;
 mod metadata;
 mod monitor;
@@ -43,9 +44,9 @@ use etcd_net::client::{Client, Options};
 use etcd_net::transport::HandshakeFailure;
 use etcd_proto::etcdserverpb::ResponseHeader;
 use etcd_snapshot::SnapshotError;
-use etcd_snapshot::at_rest::is_encrypted_at_rest;
 use etcd_snapshot::cluster::Cluster;
 use etcd_snapshot::encryption::Recipients;
+use keys::Keys;
 use maintenance::Merges;
 use metadata::Metadata;
 use monitor::Operation;
@@ -70,7 +71,8 @@ pub struct Settings {
     /// How to reach the cluster. Each connection reads the certificate files anew.
     pub cluster: Options,
     pub name: String,
-    pub recipients: Recipients,
+    /// `None` follows the members' encryption at rest.
+    pub recipients: Option<Recipients>,
     pub flush_interval: Duration,
     pub snapshot_interval: Duration,
     pub takeover_timeout: Duration,
@@ -83,6 +85,9 @@ pub struct Agent {
     settings: Settings,
     store: Store,
     monitor: Arc<Monitor>,
+    keys: Keys,
+    /// Makes the agent choose its keys again.
+    outdated_keys: Stop,
     salt: Salt,
     /// When the cluster last responded to the agent, and the cluster's ID.
     seen: Mutex<(Instant, u64)>,
@@ -110,29 +115,45 @@ async fn limited<T>(
 
 impl Agent {
     pub fn new(settings: Settings, store: Store, monitor: Arc<Monitor>) -> Self {
-        let salt = Salt::new(&settings.recipients);
+        let keys = settings.recipients.clone().map_or(Keys::Plaintext, Keys::Chosen);
+        let salt = keys.salt();
+        let outdated_keys = Stop::new();
         let seen = Mutex::new((Instant::now(), 0));
         let revision = AtomicI64::new(0);
         let stall_timeout = Mutex::new(REQUEST_TIMEOUT);
-        Self { settings, store, monitor, salt, seen, revision, stall_timeout }
+        Self { settings, store, monitor, keys, outdated_keys, salt, seen, revision, stall_timeout }
     }
 
     /// Runs until `stop`. A refusal is an error at the start, and later if it lasts; other failures
     /// are retried.
-    pub async fn run(&self, stop: &Stop) -> Result<(), ArchiveError> {
-        let Some(stored) = stop.until(self.start()).await.transpose()? else { return Ok(()) };
+    pub async fn run(mut self, stop: &Stop) -> Result<(), ArchiveError> {
+        while let Some(stored) = stop.until(self.start()).await.transpose()? {
+            let worked = self.work(stored, stop).await;
+            if stop.is_stopped() || !self.outdated_keys.is_stopped() {
+                return worked;
+            }
+            // The next round reads whatever was not saved from the cluster again.
+            self.monitor.reset();
+            self.monitor.info("the members' encryption has changed, and the archive follows it");
+        }
+        Ok(())
+    }
+
+    /// Works until `stop`, or until the keys are outdated.
+    async fn work(&self, stored: settings::Settings, stop: &Stop) -> Result<(), ArchiveError> {
         let uploads = Uploads::new(self)?;
         let ending = Stop::new();
         let deciding = async {
-            let fatal = stop.until(self.monitor.fatal()).await;
+            let fatal = stop.until(self.outdated_keys.until(self.monitor.fatal())).await;
             ending.stop();
-            fatal.map_or(Ok(()), |why| Err(ArchiveError::GaveUp(why)))
+            fatal.flatten().map_or(Ok(()), |why| Err(ArchiveError::GaveUp(why)))
         };
         let working = async { tokio::join!(deciding, self.take_turns(&uploads, &ending)) };
         tokio::select! {
             (decided, ended) = working => decided.and(ended),
             never = uploads.run() => never,
             never = self.keep_up(stored) => never,
+            never = self.follow_keys() => never,
         }
     }
 
@@ -160,10 +181,15 @@ impl Agent {
         Ok(())
     }
 
-    async fn start(&self) -> Result<settings::Settings, ArchiveError> {
+    async fn start(&mut self) -> Result<settings::Settings, ArchiveError> {
         scratch_file(&self.settings.scratch_dir)?;
         self.store.create().await?;
-        self.admitted().await?;
+        // Keys that the archive can never admit are refused even while the cluster is down.
+        let mut stored = settings::Settings::read(&self.store).await?;
+        match &self.settings.recipients {
+            Some(recipients) => stored.admit_keys(recipients)?,
+            None => stored.admit_member_keys()?,
+        }
         if self.store.locks_out_owner() {
             self.monitor.warn(
                 "the directory's owner will not be able to read what root writes: run the agent \
@@ -175,16 +201,13 @@ impl Agent {
             self.monitor.restorable_until(last.restorable_until());
         }
         let reading = async || {
-            let (cluster, header) = self.connect().await?;
+            let (cluster, header) = self.reach().await?;
             within(cluster.auth_state()).await?;
             within(cluster.check_is_root()).await?;
-            Ok((cluster, header))
+            Ok((self.choose_keys(&cluster).await?, header))
         };
-        let (cluster, header) = loop {
-            match reading()
-                .await
-                .map_err(|error: SnapshotError| ArchiveError::from(error).of_agent())
-            {
+        let (keys, header) = loop {
+            match reading().await.map_err(ArchiveError::of_agent) {
                 Ok(reached) => break reached,
                 Err(error) if error.is_refusal() => return Err(error),
                 // The cluster may still be starting.
@@ -192,12 +215,9 @@ impl Agent {
             }
             sleep(RETRY_PAUSE).await;
         };
-        if self.settings.recipients.is_empty() && is_encrypted_at_rest(&cluster.client).await {
-            self.monitor.warn(
-                "the cluster is encrypted at rest, but this archive is not: set --encrypt-to, or \
-                 ETCDCTL_ENCRYPT_TO in /etc/etcd/archive.conf",
-            );
-        }
+        self.salt = keys.salt();
+        self.keys = keys;
+        self.outdated_keys = Stop::new();
         self.store_flags(&header).await
     }
 
@@ -205,8 +225,15 @@ impl Agent {
         timeout(DRAIN_TIMEOUT, uploads.drained()).await.map_err(|_| ArchiveError::Unsaved)
     }
 
-    /// Connects to any member that has a leader.
+    /// Connects to a member whose data may go into the archive with the present keys.
     async fn connect(&self) -> Result<(Cluster, ResponseHeader), SnapshotError> {
+        let (cluster, header) = self.reach().await?;
+        self.check_keys(&cluster).await?;
+        Ok((cluster, header))
+    }
+
+    /// Connects to any member that has a leader.
+    async fn reach(&self) -> Result<(Cluster, ResponseHeader), SnapshotError> {
         let failed = |what, status| SnapshotError::Rpc { what, status: Box::new(status) };
         let unusable =
             |error| failed("reach a member", Status::invalid_argument(format!("{error}")));

@@ -47,6 +47,8 @@ pub(super) enum Operation {
     Hash,
     /// The poll for the trust and the policy, without which the data can still be restored.
     Attachments,
+    /// The look at the members' backup keys, without which the known keys stay in use.
+    Keys,
     Standby,
     /// Reading or writing the heartbeat.
     Heartbeat,
@@ -64,9 +66,12 @@ impl Operation {
 
     const fn label(self) -> &'static str {
         match self {
-            Self::Cluster | Self::Poll(_) | Self::Hash | Self::Attachments | Self::Standby => {
-                "cluster"
-            }
+            Self::Cluster
+            | Self::Poll(_)
+            | Self::Hash
+            | Self::Attachments
+            | Self::Keys
+            | Self::Standby => "cluster",
             Self::Heartbeat | Self::Upload | Self::Store | Self::Settings => "store",
             Self::Snapshot => "snapshot",
             Self::Prune => "prune",
@@ -340,7 +345,11 @@ impl Monitor {
             Operation::Snapshot => state.obstacle.is_some(),
             operation => !matches!(
                 operation,
-                Operation::Hash | Operation::Attachments | Operation::Prune | Operation::Merge
+                Operation::Hash
+                    | Operation::Attachments
+                    | Operation::Keys
+                    | Operation::Prune
+                    | Operation::Merge
             ),
         };
         let failure = state.failures.entry(operation).or_default();

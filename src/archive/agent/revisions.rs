@@ -61,15 +61,19 @@ pub(super) fn encode(record: Record) -> Vec<u8> {
     Segment { records: vec![record], ..Segment::default() }.encode_to_vec()
 }
 
-/// The prefix of every digest's input. Digests appear in object names. The salt is derived from the
-/// recipients, which the archive does not name, so that its readers cannot test guesses of a value
-/// against a digest.
+/// The prefix of every digest's input. Digests appear in object names. The salt is derived from
+/// something that the archive does not name, such as the recipients, so that its readers cannot test
+/// guesses of a value against a digest.
 #[derive(Clone)]
 pub(super) struct Salt(Vec<u8>);
 
 impl Salt {
     pub(super) fn new(recipients: &Recipients) -> Self {
-        Self(sha256(recipients.text().as_bytes()))
+        Self::of_secret(&recipients.text())
+    }
+
+    pub(super) fn of_secret(secret: &str) -> Self {
+        Self(sha256(secret.as_bytes()))
     }
 
     /// The digest of no revisions.

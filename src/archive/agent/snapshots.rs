@@ -250,7 +250,7 @@ impl Snapshots<'_> {
         // gap.
         self.wait_until_stored().await;
 
-        let recipients = &agent.settings.recipients;
+        let recipients = &agent.keys.recipients();
         let name = SnapshotName { revision, time, is_encrypted: !recipients.is_empty() };
         let size = file.len();
         let monitor = Arc::clone(&agent.monitor);

@@ -249,7 +249,7 @@ impl<'a> Timeline<'a> {
             digest: open.digest,
             last_digest: open.last_digest,
             is_late: time.since(self.progress.borrow().confirmed) > LATE,
-            is_encrypted: !self.agent.settings.recipients.is_empty(),
+            is_encrypted: !self.agent.keys.recipients().is_empty(),
         };
         open.tail.extend(&name);
         open.digest = self.agent.salt.empty();

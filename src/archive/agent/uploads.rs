@@ -130,7 +130,7 @@ impl<'a> Uploads<'a> {
     }
 
     fn seal(&self, plain: &[u8]) -> Result<Bytes, ArchiveError> {
-        let sealed = seal(plain, &self.agent.settings.recipients).map(Bytes::from);
+        let sealed = seal(plain, &self.agent.keys.recipients()).map(Bytes::from);
         sealed.map_err(|source| ArchiveError::Io { what: "compress a segment", source })
     }
 
@@ -187,7 +187,7 @@ impl<'a> Uploads<'a> {
 
     async fn upload(&self, next: &mut Pending) -> Result<(), ArchiveError> {
         let store = &self.agent.store;
-        let recipients = &self.agent.settings.recipients;
+        let recipients = &self.agent.keys.recipients();
         let sealed = match &mut next.payload {
             Payload::File { file, header } => {
                 let failed = |source| ArchiveError::Io { what: "write a scratch file", source };

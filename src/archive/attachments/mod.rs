@@ -10,6 +10,7 @@ use super::catalog::{self, Catalog, unless_damaged};
 use super::moment::display;
 use super::names::{AttachmentsName, Heartbeat, Time, TimelineId};
 use super::seal::{seal, unseal};
+use super::sealed_keys;
 use super::store::Store;
 use etcd_snapshot::Attachments;
 use etcd_snapshot::encryption::{Identities, Recipients};
@@ -31,7 +32,7 @@ pub async fn newest(
     identities: &Identities,
     prefix: Option<&str>,
 ) -> Result<Newest, ArchiveError> {
-    store.check().await?;
+    let identities = &sealed_keys::unseal(store, identities).await?;
     // Read the heartbeat first, so that the listing has the object that the heartbeat names.
     let heartbeat = unless_damaged(store.heartbeat().await, &mut Vec::new())?;
     let mut names = list(store).await?;

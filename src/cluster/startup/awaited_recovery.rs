@@ -1,16 +1,10 @@
 //! `awaits-recovery` beside the member file: this machine has the CAs of a lost cluster, and not yet
 //! its data. The file names the history of a store that was bootstrapped here too early, if any.
 
-use std::path::{Path, PathBuf};
-
 use etcd_base::files;
-use etcd_config::Config;
+use etcd_config::{Config, awaited_recovery_file};
 use etcd_lifecycle::AwaitedRecovery;
 use etcd_lifecycle::history::HistoryId;
-
-pub fn awaited_recovery_file(member_file: &Path) -> PathBuf {
-    member_file.with_file_name("awaits-recovery")
-}
 
 pub(super) fn read(config: &Config) -> Option<AwaitedRecovery> {
     let path = awaited_recovery_file(config.member.member_file.as_ref()?);

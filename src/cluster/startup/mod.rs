@@ -22,7 +22,6 @@ mod resolve;
 mod successor;
 mod transition;
 
-pub use awaited_recovery::awaited_recovery_file;
 pub use discovery::DiscoveryError;
 pub use etcd_base::types::identity::Identity;
 pub use founders::{PlanError, founders};

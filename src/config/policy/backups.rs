@@ -9,7 +9,7 @@ use etcd_base::files;
 impl Policy {
     pub const BACKUP_UNIT: &'static str = "etcd-backup.service";
     /// Where a backup leaves its settings for the member, if only root can read their files.
-    pub const BACKUP_NOTE: &'static str = "/var/lib/etcd/backups/.policy.json";
+    pub const BACKUP_NOTE: &'static str = "/var/backups/etcd-daily/.policy.json";
 
     /// Adds the settings among the variables of the unit.
     #[must_use]

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::command;
 use super::snapshot::open;
-use crate::encryption::IDENTITY;
+use crate::encryption::{IDENTITY, KEY, OLD_KEYS};
 use crate::global_flags::WRITE_OUT;
 use crate::offline::backup_failure;
 use crate::usage::flags::{self as usage_flags, DEPTH, LIMIT, SEPARATOR};
@@ -20,7 +20,7 @@ use etcd_command::output::show;
 use etcd_snapshot::usage::usage;
 
 pub(super) static COMMAND: Command = Command {
-    flags: &[DEPTH.spec, IDENTITY.spec, LIMIT.spec, SEPARATOR.spec],
+    flags: &[DEPTH.spec, IDENTITY.spec, KEY.spec, OLD_KEYS.spec, LIMIT.spec, SEPARATOR.spec],
     min_prefix: 2,
     run: Some(|_, parsed, _| run(parsed)),
     description: "Shows keys and bytes by prefix, as `etcdctl du` does for a running cluster. The file may be a\n\

@@ -152,7 +152,7 @@ pub fn restore(parsed: &Parsed) -> Result<(), Failure> {
 }
 
 pub(super) static STATUS: Command = Command {
-    flags: &[IDENTITY.spec],
+    flags: &[IDENTITY.spec, KEY.spec, OLD_KEYS.spec],
     run: Some(|_, parsed, _| {
         with_private_umask(|parsed| snapshot_status(parsed, level(parsed)), parsed)
     }),
@@ -209,7 +209,7 @@ pub fn snapshot_status(parsed: &Parsed, level: Level) -> Result<(), Failure> {
     show_help(&out)
 }
 
-flags! { HASHKV_FLAGS + [IDENTITY];
+flags! { HASHKV_FLAGS + [IDENTITY, KEY, OLD_KEYS];
     REVISION: i64 = "rev", "maximum revision to hash; 0 means the current revision";
 }
 

@@ -68,14 +68,26 @@ const REVOCATIONS: &str = "revocations";
 pub(super) const PROXY: &str = "proxy";
 const SET_ASIDE: &str = "set-aside";
 const RECOVERING: &str = "recovering";
-/// Where the package's timer saves, if the data directory is `/var/lib/etcd` itself.
+/// Where operators keep snapshots, if the data directory is `/var/lib/etcd` itself.
 pub const BACKUPS: &str = "backups";
+/// The sealed keys of an encrypted member's backups, unless they are beside its member file.
+pub const BACKUP_KEYS: &str = "backup-keys";
 /// Every name that etcd creates in a data directory, plus `lost+found`.
-pub const OWN: [&str; 9] =
-    [LOCK, FORMAT, MEMBER, PROXY, SET_ASIDE, RECOVERING, REVOCATIONS, "fixtures", "lost+found"];
+pub const OWN: [&str; 10] = [
+    LOCK,
+    FORMAT,
+    MEMBER,
+    PROXY,
+    SET_ASIDE,
+    RECOVERING,
+    REVOCATIONS,
+    BACKUP_KEYS,
+    "fixtures",
+    "lost+found",
+];
 /// Names that do not make a directory non-empty: our files without data in use, and `lost+found`.
-const IGNORED: [&str; 7] =
-    [LOCK, STORE, STORE_UNFINISHED, SET_ASIDE, RECOVERING, "format.tmp", "lost+found"];
+const IGNORED: [&str; 8] =
+    [LOCK, STORE, STORE_UNFINISHED, SET_ASIDE, RECOVERING, BACKUP_KEYS, "format.tmp", "lost+found"];
 /// Mode of the data directory: as in etcd, only the owner has access.
 const MODE: u32 = 0o700;
 /// Interval between attempts to take a lock, as in bbolt.

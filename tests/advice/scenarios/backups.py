@@ -4,7 +4,7 @@ from cluster import Cluster
 from hosts import require
 from scenario import scenario
 
-DIRECTORY = "/var/lib/etcd/backups"
+DIRECTORY = "/var/backups/etcd-daily"
 
 
 @scenario("enable-backups", where=lambda setup: setup.is_packaged)
@@ -36,20 +36,6 @@ def stopped_archive(cluster: Cluster) -> None:
     db2.run("systemctl enable etcd-archive")
     cluster.resolve(db2, "backup", "start-archive")
     db2.run("systemctl disable --now etcd-archive && rm -r /var/lib/etcd-archive/*")
-
-
-@scenario("encrypt-backups", "encrypt-archive", where=lambda setup: setup.is_packaged, is_final=True)
-def encrypted_data(cluster: Cluster) -> None:
-    """the data is encrypted, and neither the backups nor the archive have a key"""
-    db1 = cluster.hosts[0]
-    key = "/etc/etcd/encryption.key"
-    db1.run(f"etcdutl encryption keygen {key} && chown etcd {key}")
-    cluster.configure({"encryption-key": key}, db1)
-    cluster.resolve(db1, "backup", "encrypt-backups")
-    db1.run(f"etcdutl snapshot status $(ls {DIRECTORY}/*.age | tail -n 1) --identity backup.identity")
-    db1.run("systemctl start etcd-archive")
-    cluster.resolve(db1, "archive-plaintext", "encrypt-archive")
-    db1.run("find /var/lib/etcd-archive -name '*.age' | grep .")
 
 
 @scenario("save-backup", takes_go_etcd=True)

@@ -168,7 +168,7 @@ def new_machine_with_root_key(cluster: Cluster) -> None:
     db1 = cluster.hosts[0]
     db1.run("etcdctl put saved value && systemctl start etcd-backup")
     new = cluster.add_host("new")
-    backup = max(db1.path("/var/lib/etcd/backups").glob("etcd-*.db"))
+    backup = max(db1.path("/var/backups/etcd-daily").glob("etcd-*.db"))
     for file in (backup, *map(db1.path, (ROOT_KEY, "/etc/etcd/pki/client-ca.crt", "/etc/etcd/pki/client.crl"))):
         shutil.copy(file, new.path("/root"))
     printed = new.run("etcd cert recover root.key --trust client-ca.crt,client.crl")

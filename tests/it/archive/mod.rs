@@ -9,6 +9,7 @@ mod go_etcd;
 mod harness;
 mod health;
 mod limits;
+mod master_keys;
 mod merging;
 mod moments;
 mod production;

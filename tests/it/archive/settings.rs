@@ -4,11 +4,9 @@ use std::fs;
 use std::time::Duration;
 
 use super::harness::state::History;
-use super::harness::{Archive, assert_mentions, endpoint, endpoints, file_name, single, write};
+use super::harness::{Archive, assert_mentions, endpoints, file_name, single, write};
 use crate::support::clock::ClockOffset;
 use crate::support::command::succeeds;
-use crate::support::hardened::key_file;
-use crate::support::server::{Kind, Server};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -104,19 +102,4 @@ async fn an_agent_or_a_prune_without_the_flag_keeps_what_the_archive_is_set_to()
         &["Deleted 2 snapshots", "ETCDCTL_KEEPFOR=1d", "ETCDCTL_PASWORD=***"],
     );
     archive.agent(&endpoints(&cluster), &["--keep-for=20d"]).wait_line("shortens the retention");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_plain_archive_of_an_encrypted_cluster_gets_a_warning() {
-    let plain = Archive::new();
-    let encrypted = Archive::new();
-    let key = format!("--encryption-key={}", key_file(plain.home(), 1));
-    let server = Server::start_with(&Kind::Ours, "http", &[&key]);
-    let recipient = format!("--encrypt-to={}", encrypted.keygen("archive.key"));
-    for (archive, flag) in [(&plain, None), (&encrypted, Some(&*recipient))] {
-        let mut agent = archive.agent(&endpoint(&server), flag.as_slice());
-        agent.wait_line("writes the archive");
-        let output = agent.process.output().join("\n");
-        assert_eq!(output.contains("ETCDCTL_ENCRYPT_TO"), flag.is_none(), "{output}");
-    }
 }

@@ -211,18 +211,6 @@ fn join_as_service(first: &Machine, second: &Machine, flags: &str) -> CommandOut
 }
 
 #[test]
-fn a_join_warns_of_backups_that_will_fail_for_lack_of_a_key() {
-    let mut first = Machine::first();
-    let second = Machine::new("m2");
-    install_timer(&first, "");
-    run(&first, "etcdutl encryption keygen encryption.key").good();
-    restart_with(&mut first, "encryption-key=encryption.key");
-    install_timer(&second, "BACKUP_PLAINTEXT=false\n");
-    let joined = join_as_service(&first, &second, "--accept-loss=encryption");
-    assert!(joined.stderr.contains("daily backups fail until you set"), "{}", joined.stderr);
-}
-
-#[test]
 fn the_settings_of_the_backups_are_taken_over_and_compared() {
     let mut first = Machine::first();
     let key = run(&first, "etcdctl archive keygen identity").good().stdout;

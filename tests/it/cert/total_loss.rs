@@ -193,7 +193,8 @@ fn the_archive_of_an_encrypted_cluster_is_recovered_only_with_a_master_key() {
     let mut agent = Process::start(home.command(&run).args(lost.certs.client_flags("admin")));
     eventually("a snapshot", || agent.printed().iter().position(|it| it.starts_with("Restorable")));
     eventually("the trust", || {
-        home.ok("etcdctl archive attachments --archive=archive").find("CRL")
+        home.ok("etcdctl archive attachments --archive=archive --encryption-key=master.key")
+            .find("CRL")
     });
     agent.kill();
     lost.power_off();
@@ -201,6 +202,8 @@ fn the_archive_of_an_encrypted_cluster_is_recovered_only_with_a_master_key() {
     let mut new = Machine::new("m1");
     let archive = format!("--archive={}", lost.file("archive").display());
     let recover = recovery(&new, &archive, &root_key(&lost));
+    assert_refused(&new.etcd(&recover), "specify the master key");
+    let recover = format!("{recover} --encryption-old-keys={}", lost.file("master.key").display());
     assert_refused(&new.etcd(&recover), "Loss of encryption");
     new.certs.home.ok("etcdutl encryption keygen new.key");
     new.etcd(&format!("{recover} --encryption-key=new.key")).good();

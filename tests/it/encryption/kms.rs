@@ -196,16 +196,23 @@ fn a_change_to_a_key_file_and_back_gives_a_new_data_key() {
     let home = Home::with_keys();
     let plugin = Plugin::new();
     let _serving = plugin.serve(&home.path("kms.sock"));
-    drop(home.start(KEY).with_secrets());
+    home.start(KEY).with_secrets().etcdctl("snapshot backup daily --max-disk-percent=0");
+    let earlier = super::backups::age_by_a_year(&home);
     drop(home.start("--encryption-key=a.key --encryption-old-keys=kms:kms.sock"));
     drop(home.start(&format!("{KEY} --encryption-old-keys=a.key")));
     plugin.change(|state| {
-        let [first, second] = &mut state.vault[..] else { panic!("not two data keys") };
+        let [first, first_of_backups, second, _] = &mut state.vault[..] else {
+            panic!("not a data key and a key for backups, twice")
+        };
         assert_ne!(first.1, second.1);
         first.0 = "retired".into();
+        first_of_backups.0 = "retired".into();
     });
-    home.start(KEY).assert_has_secrets();
-    assert!(!home.exposes("data"));
+    let member = home.start(KEY);
+    member.assert_has_secrets();
+    member.etcdctl("snapshot backup daily --max-disk-percent=0");
+    home.ok(&format!("etcdutl snapshot status {earlier} {KEY}"));
+    assert!(!home.exposes("data") && !home.exposes("daily"));
 }
 
 #[test]

@@ -49,7 +49,7 @@ fn a_plain_snapshot_of_an_encrypted_member_gets_a_warning() {
         assert!(output.status.success(), "{output:?}");
         assert!(output.stdout.starts_with(b"Snapshot saved at s.db\n"), "{output:?}");
         let log = String::from_utf8(output.stderr).unwrap();
-        for setting in ["--encrypt-to", "BACKUP_ENCRYPT_TO"] {
+        for setting in ["--encrypt-to", "etcdctl snapshot backup"] {
             assert_eq!(log.contains(setting), warns, "{log}");
         }
     }
@@ -117,8 +117,9 @@ fn the_backup_timer_encrypts_and_counts_both_kinds_of_files() {
     let mut names: Vec<_> =
         entries.map(|it| it.unwrap().file_name().into_string().unwrap()).collect();
     names.sort();
-    assert_eq!(names[..2], ["etcd-20010111T000000Z.db", "etcd-20010112T000000Z.db.age.part"]);
-    assert!(names.len() == 3 && names[2].ends_with("Z.db.age"), "{names:?}");
+    // The part that a killed run has left is not counted, and is removed.
+    assert_eq!(names[0], "etcd-20010111T000000Z.db");
+    assert!(names.len() == 2 && names[1].ends_with("Z.db.age"), "{names:?}");
     assert!(!home.exposes("backups"));
-    home.ok(&format!("etcdutl snapshot status backups/{} --identity=identity", names[2]));
+    home.ok(&format!("etcdutl snapshot status backups/{} --identity=identity", names[1]));
 }

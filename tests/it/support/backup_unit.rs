@@ -10,7 +10,7 @@ pub(crate) fn arguments(usual: &Path) -> Vec<String> {
     let unit = include_str!("../../../systemd/etcd-backup.service");
     let line = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/bin/etcdctl "));
     let words = line.unwrap().split(' ');
-    words.map(|word| word.replace("/var/lib/etcd/backups", usual.to_str().unwrap())).collect()
+    words.map(|word| word.replace("/var/backups/etcd-daily", usual.to_str().unwrap())).collect()
 }
 
 /// The command without any variable.

@@ -12,7 +12,7 @@ use crate::support::cluster::address;
 use crate::support::process::Process;
 use crate::support::server::{Kind, Server};
 
-const UNITS: [&str; 13] = [
+const UNITS: [&str; 14] = [
     "etcd.service",
     SETUP,
     "etcd-pki.service",
@@ -25,6 +25,7 @@ const UNITS: [&str; 13] = [
     "etcd-backup.service",
     "etcd-backup.timer",
     "etcd-backup-first.timer",
+    "etcd-backup-key.path",
     "etcd-discovery.service",
 ];
 const SETUP: &str = "etcd-setup@.service";
@@ -109,8 +110,16 @@ fn root() -> tempfile::TempDir {
     let root = tempfile::tempdir().unwrap();
     let units = root.path().join("usr/lib/systemd/system");
     std::fs::create_dir_all(&units).unwrap();
-    let targets =
-        ["sysinit", "basic", "shutdown", "timers", "network", "network-online", "multi-user"];
+    let targets = [
+        "sysinit",
+        "basic",
+        "shutdown",
+        "timers",
+        "paths",
+        "network",
+        "network-online",
+        "multi-user",
+    ];
     for target in targets {
         let text = "[Unit]\nDescription=x\nDefaultDependencies=no\n";
         std::fs::write(units.join(format!("{target}.target")), text).unwrap();
@@ -249,6 +258,7 @@ const KNOWN_TO_219: &[&str] = &[
     "Before",
     "PartOf",
     "OnCalendar",
+    "PathChanged",
     "OnActiveSec",
     "AccuracySec",
     "Unit",

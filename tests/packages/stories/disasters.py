@@ -48,7 +48,7 @@ def new_host_with(lab: Lab, number: int, *files: str) -> Machine:
 
 
 def backups_of(host: Machine, pattern: str = "etcd-*.db") -> list[Path]:
-    return sorted(host.path("/var/lib/etcd/backups").glob(pattern))
+    return sorted(host.path("/var/backups/etcd-daily").glob(pattern))
 
 
 def save_trust_of(host: Machine) -> None:

@@ -179,7 +179,7 @@ def is_closed(lab: Lab, old_tls: ssl.SSLContext | None) -> None:
     for host in lab.three():
         eventually(host.run, "etcdctl doctor")
         eventually(host.run, "test $(grep -c BEGIN /etc/etcd/pki/ca.crt) = 1")
-        host.run("ls /var/lib/etcd/backups/etcd-*.db && systemctl is-enabled etcd")
+        host.run("ls /var/backups/etcd-daily/etcd-*.db && systemctl is-enabled etcd")
 
 
 @chapter
@@ -281,9 +281,9 @@ def survives_a_power_loss_between_two_units(lab: Lab) -> None:
     found = findings(db2)
     require("join-unfinished" in found and "denied" not in found, f"doctor finds {found}")
     summary = found["join-unfinished"]["summary"]
-    require(summary.startswith("`etcd join TOKEN` is unfinished"), f"doctor says: {summary}")
+    require(summary.startswith("`etcd join` is unfinished"), f"doctor says: {summary}")
     for command in ("etcd rejoin", "etcd cert transition status"):
-        db2.fails(command, "`etcd join TOKEN` has not finished on this machine; repeat that command")
+        db2.fails(command, "`etcd join` has not finished on this machine; repeat that command")
     db2.run(f"etcd join {token}")
     before = process(db2)
     db2.run(f"etcd join {token}")
@@ -572,7 +572,7 @@ def replaces_no_member_before_the_end(lab: Lab) -> None:
     for command in ("rejoin", "join"):
         db3.fails(f"etcd {command} {token} --force", "`etcd leave db3` and then `etcd cert transition finish`")
     advice = json.dumps(findings(db2)["member-down"]["remedies"])
-    require("etcd cert transition status" in advice and "TOKEN" not in advice, f"doctor advises {advice}")
+    require("etcd cert transition status" in advice and "join -" not in advice and "token create" not in advice, f"doctor advises {advice}")
     db2.fails("etcd cert transition status", "if it is lost, run `etcd leave db3`")
     db2.run("etcd leave db3")
     seen = {client["address"] for client in json.loads(db1.run("etcd cert transition status -w json"))["old_clients"]}

@@ -208,8 +208,8 @@ def make_master_key(host: Machine) -> None:
 def follows_policy(host: Machine) -> None:
     eventually(host.holds, "card", "number-of-a-card")
     back_up_on(host)
-    host.run("ls /var/lib/etcd/backups/*.db.age && ! ls /var/lib/etcd/backups/*.db")
-    host.fails("grep -r number-of-a-card /var/lib/etcd")
+    host.run("ls /var/backups/etcd-daily/*.db.age && ! ls /var/backups/etcd-daily/*.db")
+    host.fails("grep -r number-of-a-card /var/lib/etcd /var/backups/etcd-daily")
     eventually(host.ask, f"put audited-{host.name} yes")
     eventually(host.run, f"grep audited-{host.name} /var/log/etcd/audit.log")
     for setting in ("quota-backend-bytes +3000000000", "auto-compaction-retention +7h"):
@@ -227,9 +227,9 @@ def policy(lab: Lab) -> None:
         eventually(host.has_every_write)
         if host is not db3:
             eventually(db3.fails, "etcdctl doctor", "--encryption-key")
-    # Doctor says at once that backups have ended, and that the archive is in plaintext.
-    db1.fails("etcdctl doctor", "BACKUP_ENCRYPT_TO")
-    db1.fails("etcdctl doctor", "ETCDCTL_ENCRYPT_TO")
+    for host in (db1, db2, db3):
+        eventually(host.run, "ls /var/backups/etcd-daily/*.db.age && ! ls /var/backups/etcd-daily/*.db")
+    eventually(db1.run, f"etcdctl archive verify --archive /var/lib/etcd-archive --encryption-key {MASTER_KEY}")
     recipient = OUTSIDE.run(f"etcdctl archive keygen {SAFE}/backup.identity").strip()
     for host in (db1, db2, db3):
         host.run(f"echo BACKUP_ENCRYPT_TO={recipient} >>/etc/etcd/backup.conf && chmod 600 /etc/etcd/backup.conf")

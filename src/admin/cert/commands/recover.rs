@@ -10,9 +10,8 @@ use crate::machine::systemctl;
 use crate::report::Report;
 use etcd_base::args::{Flag, flags};
 use etcd_cluster::renewal::TrustUpdater;
-use etcd_cluster::startup::awaited_recovery_file;
 use etcd_command::Command;
-use etcd_config::MemberFile;
+use etcd_config::{MemberFile, awaited_recovery_file};
 use etcd_installation::{Advice, CertTask};
 use etcd_lifecycle::history::HistoryId;
 use etcd_lifecycle::origin::Origin;
@@ -94,7 +93,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
                  machine the CA keys too, run {} on the issuer's machine, and then `{}` on this \
                  machine",
                 CertTask::ADD_ISSUER.elsewhere(layout.dir()),
-                CertTask::JOIN.command(layout.dir())
+                CertTask::Join.command(layout.dir())
             )));
         }
     }

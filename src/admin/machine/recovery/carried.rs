@@ -1,7 +1,7 @@
 //! Reads the public trust and the policy that a backup or an archive carries beside its data.
 
+use super::TIMELINE;
 use super::sources::{Data, Source, run_etcdctl};
-use super::{IDENTITY, TIMELINE};
 use crate::args::Args;
 use crate::cert::context::Context;
 use etcd_config::Policy;
@@ -26,11 +26,11 @@ impl Carried {
         context: &Context,
     ) -> Self {
         let read = if let Source::Archive(archive, _) = source {
-            let newest = Self::of_archive(archive, None, args, context);
+            let newest = Self::of_archive(archive, None, data, context);
             let fits = |it: &Self| !it.trust.roots.is_empty() && !is_of_other_cluster(&it.trust);
             match args.get(&TIMELINE) {
                 Some(name) if !newest.as_ref().is_ok_and(fits) => {
-                    Self::of_archive(archive, Some(name), args, context)
+                    Self::of_archive(archive, Some(name), data, context)
                 }
                 _ => newest,
             }
@@ -49,12 +49,12 @@ impl Carried {
     fn of_archive(
         archive: &str,
         timeline: Option<&str>,
-        args: &Args,
+        data: &Data,
         context: &Context,
     ) -> Result<Self, String> {
         let mut words =
             ["archive", "attachments", "--archive", archive].map(str::to_owned).to_vec();
-        words.extend(args.list(&IDENTITY).iter().map(|file| format!("--identity={file}")));
+        words.extend(data.key_flags.iter().cloned());
         words.extend(timeline.map(|name| format!("--timeline={name}")));
         let printed = run_etcdctl(&words, context)?;
         Self::of(serde_json::from_str(&printed).map_err(|error| error.to_string())?)

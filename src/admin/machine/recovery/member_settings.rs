@@ -1,6 +1,6 @@
 //! The settings and the master key of the member that is recovered.
 
-use super::{ENCRYPTION_KEY, KEY_FILE};
+use super::{ENCRYPTION_KEY, KEY_FILE, OLD_KEYS};
 use crate::args::Args;
 use crate::error::CommandError;
 use crate::machine::Machine;
@@ -42,7 +42,7 @@ pub(super) fn usable_config(machine: &Machine) -> Result<Config, CommandError> {
     Ok(config)
 }
 
-/// Applies the master key of the command line. Returns whether it stands in for a credential.
+/// Applies the master keys of the command line. Returns whether one stands in for a credential.
 pub(super) fn take_master_key(
     config: &mut Config,
     machine: &Machine,
@@ -56,6 +56,9 @@ pub(super) fn take_master_key(
     let is_credential = |key: &KeySource| matches!(key, KeySource::Credential(_));
     let encryption = &mut config.encryption;
     encryption.old_keys.retain(|key| !is_credential(key));
+    encryption
+        .old_keys
+        .extend(KeySource::parse_old(&args.list(&OLD_KEYS)).map_err(CommandError::Usage)?);
     let stands_in = encryption.key.as_ref().is_some_and(is_credential);
     // Without a unit, --encryption-key is one of the flags with which the member is started.
     if stands_in || (!machine.is_service && args.is_given(&ENCRYPTION_KEY)) {

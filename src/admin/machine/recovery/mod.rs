@@ -44,10 +44,13 @@ flags! { FLAGS + [ADDRESS, TRUST, ISSUER, CONFIG_FILE, DRY_RUN, YES, ACCEPT_LOSS
     TIMELINE: String = "timeline",
         "Timeline (one cluster's history) to restore, if `etcdctl archive list` shows several.",
         placeholder("NAME");
-    IDENTITY: Vec<String> = "identity", "Files with the age private keys of an encrypted backup.", placeholder("FILE,…");
+    IDENTITY: Vec<String> = "identity", "Files with the age private keys of a backup that was made with --encrypt-to.", placeholder("FILE,…");
     ENCRYPTION_KEY: String = "encryption-key",
         "Master key file. Needed with --root-key, or if the service gets the key as a systemd \
          credential.", placeholder("FILE");
+    OLD_KEYS: Vec<String> = "encryption-old-keys",
+        "Master keys that only open the backup, such as that of the member that saved it.",
+        placeholder("FILE,…");
     KEY_FILE: String = "master-key-file", "An older name for --encryption-key.", placeholder("FILE");
     BUMP: String = "bump-revision",
         "Amount to add to the highest known revision, so that revisions never go back.",

@@ -16,7 +16,8 @@ use crate::args::Args;
 use crate::cert::context::{self, Context};
 use crate::error::CommandError;
 use etcd_base::files::{Account, Resolved, can_read_all, unpinned};
-use etcd_config::Config;
+use etcd_config::{Config, Encryption};
+use etcd_installation::backup_timestamp;
 use etcd_lifecycle::history::HistoryId;
 use etcd_lifecycle::{ListedMember, Position};
 use etcd_snapshot::contents::Contents;
@@ -43,6 +44,8 @@ pub(super) struct Data {
     pub(super) date: Option<Date>,
     /// The history that a store has committed. A snapshot file records none.
     pub(super) history: Option<HistoryId>,
+    /// For an archive: the flags with which `etcdctl` decrypts it.
+    pub(super) key_flags: Vec<String>,
 }
 
 /// The Unix time up to which data reaches.
@@ -136,6 +139,7 @@ impl SourceReader<'_> {
             Source::Backup(path) => {
                 let files: Vec<PathBuf> = identities.iter().map(PathBuf::from).collect();
                 let identities = Identities::read(&files).map_err(CommandError::Failed)?;
+                let identities = identities.with_master_keys(self.keys.clone());
                 let contents = match snapshot_file::open(path, &identities, true) {
                     Err(SnapshotError::NoHash) => {
                         return Err(CommandError::Failed(format!(
@@ -179,14 +183,15 @@ impl SourceReader<'_> {
         context: &Context,
     ) -> Result<Data, CommandError> {
         let target = self.dir.scratch().join("archive");
-        let mut flags = moment.to_vec();
-        flags.extend(identities.iter().map(|file| format!("--identity={file}")));
-        flags
-            .extend(self.config.encryption.key.iter().map(|key| format!("--encryption-key={key}")));
+        let Encryption { key, old_keys, .. } = &self.config.encryption;
+        let mut key_flags: Vec<_> =
+            identities.iter().map(|file| format!("--identity={file}")).collect();
+        key_flags.extend(key.iter().map(|key| format!("--encryption-key={key}")));
+        key_flags.extend(old_keys.iter().map(|key| format!("--encryption-old-keys={key}")));
         let mut words =
             ["archive", "restore", "--archive", archive, "--data-dir"].map(OsString::from).to_vec();
         words.push(unpinned(&target).into());
-        words.extend(flags.into_iter().map(OsString::from));
+        words.extend(moment.iter().chain(&key_flags).map(OsString::from));
         let printed = run_etcdctl(&words, context).map_err(|why| {
             CommandError::Failed(format!("the archive cannot be restored: {why}"))
         })?;
@@ -197,6 +202,7 @@ impl SourceReader<'_> {
         Ok(Data {
             date: time.map(|time| Date::Exact(time.unix_timestamp())),
             members: Vec::new(),
+            key_flags,
             ..data
         })
     }
@@ -231,13 +237,13 @@ impl Data {
         let (term, index) = contents.applied()?;
         let position = Position { term, index, revision: contents.revision()? };
         let members = contents.members()?.into_iter().map(ListedMember::from).collect();
-        Ok(Self { contents, position, members, date, history: None })
+        Ok(Self { contents, position, members, date, history: None, key_flags: Vec::new() })
     }
 }
 
 /// The time in the name of a file that the backup timer has made. A copy keeps it.
 fn date_in_name(path: &Path) -> Option<Date> {
-    let (stamp, _) = path.file_name()?.to_str()?.strip_prefix("etcd-")?.split_once("Z.db")?;
+    let stamp = backup_timestamp(path.file_name()?.to_str()?)?;
     let layout = format_description!("[year][month][day]T[hour][minute][second]");
     Some(Date::Exact(PrimitiveDateTime::parse(stamp, layout).ok()?.assume_utc().unix_timestamp()))
 }

@@ -405,7 +405,8 @@ impl Recovery {
         if self.config.cluster.standby {
             self.switch_off(STANDBY, report);
         }
-        let awaited = self.config.member.member_file.as_deref().map(startup::awaited_recovery_file);
+        let awaited =
+            self.config.member.member_file.as_deref().map(etcd_config::awaited_recovery_file);
         if let Some(path) = awaited.filter(|path| path.exists()) {
             Resolved::remove_file(&path).map_err(StorageError::io("remove", &path))?;
         }

@@ -17,10 +17,9 @@ use crate::machine::policy::Adoption;
 use crate::machine::{Machine, master_key};
 use crate::report::Report;
 use etcd_base::types::certificate::is_identity_entry;
-use etcd_cluster::startup::awaited_recovery_file;
 use etcd_command::guard::{Harm, Plan};
 use etcd_config::policy::Item;
-use etcd_config::{Config, Policy};
+use etcd_config::{Config, Policy, awaited_recovery_file};
 use etcd_installation::{Advice, CertTask, RotationStep};
 use etcd_pki::certs::{
     Action, CertificateInfo, Pki, PublicTrust, Purpose, RootFit, RootKey, Step, Vouched,

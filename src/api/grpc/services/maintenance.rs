@@ -12,6 +12,8 @@ use crate::grpc::identity::CallCredentials;
 use crate::grpc::propose::{decide, mismatch};
 use crate::{errors, header};
 use etcd_base::types::clock::unix_time;
+use etcd_base::types::hash::sha256;
+use etcd_base::types::hex::hex;
 use etcd_base::types::ids::MemberId;
 use etcd_base::types::version::is_downgrading;
 use etcd_proto::etcdserverpb::alarm_request::AlarmAction;
@@ -71,12 +73,22 @@ pub(crate) async fn encryption(
     _: EncryptionRequest,
 ) -> Result<EncryptionResponse, Status> {
     let backend = &shared.backend;
+    let backup_key = backend.backup_key.clone().unwrap_or_default();
     Ok(EncryptionResponse {
         header: header::at(backend, backend.reader.revision()),
         master_key_id: backend.master_key_id.clone().unwrap_or_default(),
         is_proxied: credentials.is_from_gateway,
         policy: backend.attachments.member_policy(backend.near_quota.is_some()).to_json(),
+        backup_recipient: backup_key.recipient,
+        sealed_backup_key: backup_key.sealed,
+        archive_salt: archive_salt(backend).unwrap_or_default(),
     })
+}
+
+/// The lineage ID is the one random number that all members share.
+fn archive_salt(backend: &Backend) -> Option<String> {
+    let lineage = backend.node.lineage().history.id()?;
+    Some(hex(&sha256(format!("etcd archive salt {lineage}").as_bytes())))
 }
 
 pub(crate) async fn record_backup(

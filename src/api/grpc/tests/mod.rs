@@ -186,6 +186,7 @@ fn backend(running: &Running, health: watch::Receiver<Health>) -> Backend {
         ids: RequestIds::new(MemberId(1), 1),
         settings: etcd_config::Member::default(),
         master_key_id: None,
+        backup_key: None,
         attachments: AttachmentSource::default(),
         tracer: None,
         audit: None,

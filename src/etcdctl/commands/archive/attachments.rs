@@ -1,6 +1,8 @@
 //! `archive attachments`, by which `etcd recover` reads the trust and the policy.
 
-use super::flags::{ARCHIVE, IDENTITY, TIMELINE, failed, identities, offline, store};
+use super::flags::{
+    ARCHIVE, IDENTITY, KEY, OLD_KEYS, TIMELINE, failed, identities, offline, store,
+};
 use crate::commands::command;
 use etcd_archive::attachments::newest;
 use etcd_base::args::{Parsed, flags};
@@ -8,7 +10,7 @@ use etcd_command::failure::Failure;
 use etcd_command::output::show;
 use etcd_command::{Arguments, Command};
 
-flags! { FLAGS + [ARCHIVE, TIMELINE, IDENTITY]; }
+flags! { FLAGS + [ARCHIVE, TIMELINE, IDENTITY, KEY, OLD_KEYS]; }
 
 pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,

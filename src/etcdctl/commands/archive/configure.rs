@@ -25,8 +25,8 @@ pub(crate) static COMMAND: Command = Command {
     description: "An archive stores its encryption settings, retention settings and cluster ID.\n\
                   Every agent and command obeys these settings. This command applies the given\n\
                   flags and prints the settings. An agent that starts with --keep-for or\n\
-                  --keep-snapshots overwrites the stored values. An agent that starts with\n\
-                  --encrypt-to turns encryption back on after --no-encryption.",
+                  --keep-snapshots overwrites the stored values. After --no-encryption, an agent\n\
+                  with --encrypt-to or an encrypted member turns encryption back on.",
     example: "archive configure --archive /backup/etcd --keep-for 90d",
     ..command("archive configure", "[flags]", "Shows or changes an archive's settings")
 };
@@ -66,8 +66,8 @@ async fn configure(parsed: &Parsed) -> Result<(), Failure> {
     if is_plain && let Ok(Some(Heartbeat { agent, released: false, .. })) = store.heartbeat().await
     {
         eprintln!(
-            "warning: the archive agent {agent:?} may still be running; if that agent has \
-             --encrypt-to set, it will turn encryption on again"
+            "warning: the archive agent {agent:?} may still be running; if that agent \
+             encrypts, it will turn encryption on again"
         );
     }
     show(format!("The archive is {settings}\n").as_bytes())

@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 
 use super::flags::{
-    ARCHIVE, IDENTITY, SCRATCH_DIR, TIMELINE, TO_REVISION, TO_TIME, failed, offline, source, target,
+    ARCHIVE, IDENTITY, KEY, OLD_KEYS, SCRATCH_DIR, TIMELINE, TO_REVISION, TO_TIME, failed, offline,
+    source, target,
 };
 use super::report::reporter;
 use crate::commands::command;
@@ -15,7 +16,7 @@ use etcd_command::failure::Failure;
 use etcd_command::output::show;
 use etcdutl::offline::interrupt_flag;
 
-flags! { FLAGS + [ARCHIVE, TO_REVISION, TO_TIME, TIMELINE, IDENTITY, SCRATCH_DIR]; }
+flags! { FLAGS + [ARCHIVE, TO_REVISION, TO_TIME, TIMELINE, IDENTITY, KEY, OLD_KEYS, SCRATCH_DIR]; }
 
 pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,

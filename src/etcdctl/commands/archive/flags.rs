@@ -16,7 +16,9 @@ use etcd_base::args::{Flag, Values};
 use etcd_base::types::duration;
 use etcd_command::failure::{ExitKind, Failure};
 use etcd_snapshot::SnapshotError;
-pub(crate) use etcdutl::encryption::{ENCRYPT_TO, IDENTITY, identities, recipients};
+pub(crate) use etcdutl::encryption::{
+    ENCRYPT_TO, IDENTITY, KEY, OLD_KEYS, PLAINTEXT, identities, recipients,
+};
 use etcdutl::offline::backup_failure;
 
 pub(crate) const ARCHIVE: Flag<String> =
@@ -62,7 +64,7 @@ pub(crate) fn store(values: &Values) -> Result<Store, Failure> {
     Store::open(location).map_err(failed)
 }
 
-/// Reads `--archive`, `--identity`, `--timeline` and `--scratch-dir`.
+/// Reads `--archive`, the keys, `--timeline` and `--scratch-dir`.
 pub(crate) fn source(values: &Values) -> Result<Source, Failure> {
     Ok(Source {
         store: store(values)?,

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use serde_json::json;
 
-use super::flags::{ARCHIVE, IDENTITY, TIMELINE, failed, store};
+use super::flags::{ARCHIVE, IDENTITY, KEY, OLD_KEYS, TIMELINE, failed, store};
 use crate::commands::command;
 use crate::global_flags::WRITE_OUT;
 use crate::session::settings::Settings;
@@ -31,7 +31,7 @@ use etcd_proto::mvccpb::event::EventType;
 use etcdutl::encryption::identities;
 use etcdutl::offline::interrupt_flag;
 
-flags! { FLAGS + [ARCHIVE, IDENTITY, TIMELINE];
+flags! { FLAGS + [ARCHIVE, IDENTITY, KEY, OLD_KEYS, TIMELINE];
     DELETIONS: bool = "deletions", "list only deletions";
     PREFIX: bool = "prefix", "list the changes of all keys that begin with the argument";
     SINCE: String = "since", "search only from this time on: '2026-12-26 14:05', RFC 3339 or '10m ago'";
@@ -42,9 +42,9 @@ pub(crate) static COMMAND: Command = Command {
     run: Some(|_, parsed, environment| block_on(history(parsed, environment))),
     description: "Prints each put and deletion of a key with its revision and time, oldest \
                   first, including changes\n\
-                  that the cluster has compacted. To get a deleted key back, restore or undo to the \
-                  revision before the\n\
-                  deletion. With -w json each line has the value too. The command fails if a \
+                  that the cluster has compacted. To get a deleted key back, pass its revision to \
+                  `undo --deletion`.\n\
+                  With -w json each line has the value too. The command fails if a \
                   part of the archive\n\
                   could not be searched.",
     example: "archive history app/ --prefix --deletions --since '2 days ago'",

@@ -12,7 +12,7 @@ use etcd_base::args::{Parsed, flags};
 use etcd_command::failure::Failure;
 use etcd_command::output::show;
 use etcd_command::{Arguments, Command};
-use etcdutl::encryption::{KEY, master_keys};
+use etcdutl::encryption::{KEY, OLD_KEYS, master_keys};
 use etcdutl::new_cluster::{
     ADVERTISE, BUMP_REVISION, INITIAL_CLUSTER, MARK_COMPACTED, NAME, NEW_WAL_DIR, OUTPUT_DIR,
     OutputDir, TOKEN, added, bump, new_cluster,
@@ -21,7 +21,7 @@ use etcdutl::offline::interrupt_flag;
 
 flags! { FLAGS + [
     ARCHIVE, TO_REVISION, TO_TIME, TIMELINE, IDENTITY, SCRATCH_DIR, OUTPUT_DIR, NEW_WAL_DIR, NAME,
-    INITIAL_CLUSTER, ADVERTISE, TOKEN, BUMP_REVISION, MARK_COMPACTED, KEY,
+    INITIAL_CLUSTER, ADVERTISE, TOKEN, BUMP_REVISION, MARK_COMPACTED, KEY, OLD_KEYS,
 ];}
 
 pub(crate) static COMMAND: Command = Command {

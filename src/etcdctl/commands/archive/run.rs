@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 use super::flags::{
-    ARCHIVE, ENCRYPT_TO, KEEP_FOR, KEEP_SNAPSHOTS, SCRATCH_DIR, failed, keep, recipients,
-    scratch_dir, store,
+    ARCHIVE, ENCRYPT_TO, KEEP_FOR, KEEP_SNAPSHOTS, PLAINTEXT, SCRATCH_DIR, failed, keep,
+    recipients, scratch_dir, store,
 };
 use crate::commands::command;
 use crate::progress::Progress;
@@ -30,7 +30,7 @@ use etcd_command::failure::{ExitKind, Failure};
 use etcd_installation::Lasting;
 use etcd_net::transport::{self, BindOptions, ConnectionPool, Limits, Memory, Serving};
 
-flags! { FLAGS + [ARCHIVE, ENCRYPT_TO, KEEP_FOR, KEEP_SNAPSHOTS, SCRATCH_DIR, SERVICE];
+flags! { FLAGS + [ARCHIVE, ENCRYPT_TO, KEEP_FOR, KEEP_SNAPSHOTS, PLAINTEXT, SCRATCH_DIR, SERVICE];
     AGENT_NAME: String = "agent-name",
         "name of this agent, as shown by `archive list` and other agents; the host name if empty";
     FLUSH_INTERVAL: Duration = "flush-interval",
@@ -53,6 +53,9 @@ pub(crate) static COMMAND: Command = Command {
                   possible, and runs until it is stopped or denied access. It changes nothing in \
                   the cluster, and\n\
                   needs the role root.\n\n\
+                  If the members encrypt their data, the archive is encrypted too, and their \
+                  master keys open it.\n\
+                  --encrypt-to chooses other keys.\n\n\
                   Several agents may share an archive: one is active, and another takes over \
                   when the active agent\n\
                   stops.",
@@ -129,10 +132,11 @@ fn settings(values: &Values, session: &Session) -> Result<Settings, Failure> {
         given => Ok(given),
     };
     let host = || rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let recipients = recipients(values)?;
     Ok(Settings {
         cluster: session.usable_options(),
         name: values.non_empty(&AGENT_NAME).map_or_else(host, str::to_owned),
-        recipients: recipients(values)?,
+        recipients: (!recipients.is_empty() || values.get(&PLAINTEXT)).then_some(recipients),
         flush_interval: at_least(&FLUSH_INTERVAL, Duration::from_millis(10))?,
         snapshot_interval: at_least(&SNAPSHOT_INTERVAL, Duration::from_secs(1))?,
         takeover_timeout: at_least(&TAKEOVER_TIMEOUT, Duration::from_secs(1))?,

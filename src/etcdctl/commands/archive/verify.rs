@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use super::flags::{ARCHIVE, IDENTITY, SCRATCH_DIR, TIMELINE, failed, offline, source};
+use super::flags::{
+    ARCHIVE, IDENTITY, KEY, OLD_KEYS, SCRATCH_DIR, TIMELINE, failed, offline, source,
+};
 use super::report::reporter;
 use crate::commands::command;
 use etcd_archive::moment::{self, display, display_length};
@@ -15,7 +17,7 @@ use etcd_command::output::show;
 use etcd_command::{Arguments, Command};
 use etcdutl::offline::interrupt_flag;
 
-flags! { FLAGS + [ARCHIVE, IDENTITY, TIMELINE, SCRATCH_DIR];
+flags! { FLAGS + [ARCHIVE, IDENTITY, KEY, OLD_KEYS, TIMELINE, SCRATCH_DIR];
     MAX_AGE: String = "max-age", "fail if the latest restore point is older than this duration, \
         such as 1h";
     SINCE: String = "since",

@@ -19,12 +19,6 @@ fn value(probe: &Probe, item: Item) -> &str {
     sample.map_or(Policy::UNSET, |sample| sample.label("value"))
 }
 
-/// The public keys to which another member encrypts its backups.
-pub(super) fn known_recipients(survey: &Survey) -> Option<&str> {
-    let others = survey.probes.iter().filter(|probe| !probe.is_here);
-    others.map(|probe| value(probe, Item::BackupRecipients)).find(|keys| *keys != Policy::UNSET)
-}
-
 pub(super) fn check(survey: &Survey, report: &mut Report) {
     let seen = survey.seen();
     let (reporting, silent): (Vec<_>, Vec<_>) = seen.iter().partition(|it| reports(it.probe));

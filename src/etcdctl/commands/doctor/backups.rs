@@ -8,12 +8,11 @@ use std::time::{Duration, SystemTime};
 use futures::future::join_all;
 use tokio::time::{Instant, timeout_at};
 
-use super::backup_settings::known_recipients;
 use super::backup_trust::is_of_other_cas;
 use super::judgement::Facts;
 use super::last_backup::LastBackup;
 use super::report::Report;
-use super::survey::{Probe, Survey};
+use super::survey::Survey;
 use super::{MAX_HASHED_BYTES, archive_agent, blocking};
 use crate::commands::archive::flags::failed;
 use crate::session::Environment;
@@ -21,14 +20,14 @@ use etcd_admin::checklist::{Finding, Severity};
 use etcd_archive::ArchiveError;
 use etcd_archive::catalog::Catalog;
 use etcd_archive::moment::display_length;
-use etcd_archive::names::Time;
+use etcd_archive::names::{Time, TimelineId};
 use etcd_archive::store::Store;
 use etcd_base::files;
-use etcd_base::types::go_formats::{io_error, parse_bool};
-use etcd_base::types::shell::{shell_path, shell_word};
+use etcd_base::types::go_formats::io_error;
+use etcd_base::types::shell::shell_word;
 use etcd_command::failure::Failure;
-use etcd_config::{Launch, Service};
-use etcd_installation::{Advice, ClientTask, Installation};
+use etcd_config::Service;
+use etcd_installation::{Advice, ClientTask};
 use etcd_snapshot::SnapshotError;
 use etcd_snapshot::contents::Contents;
 
@@ -52,7 +51,8 @@ pub(super) struct Source {
     /// Whether a flag names it or its unit is enabled, so that it must hold a recent backup.
     is_expected: bool,
     maker: Maker,
-    timer: Timer,
+    /// Whether its timer runs whenever the member does, without being enabled.
+    is_default: bool,
 }
 
 /// What makes a new backup.
@@ -61,35 +61,12 @@ enum Maker {
     Client(ClientTask),
 }
 
-/// What the settings of `etcd-backup.service` say.
-#[derive(Clone, Copy, Default)]
-struct Timer {
-    /// It runs whenever the member does, without being enabled.
-    is_default: bool,
-    /// It saves nothing of a member that encrypts its data.
-    lacks_key: bool,
-}
-
-impl Timer {
-    fn of(launch: &Launch) -> Self {
-        let is_unset = |name| launch.variable(name).is_none_or(str::is_empty);
-        Self {
-            is_default: launch.variable("BACKUP_BY_DEFAULT") == Some("true"),
-            lacks_key: launch.variable("BACKUP_PLAINTEXT").map(parse_bool) == Some(Ok(false))
-                && is_unset("BACKUP_ENCRYPT_TO")
-                && is_unset("ETCDCTL_ENCRYPT_TO"),
-        }
-    }
-}
-
 #[derive(Default)]
 pub(super) struct Inventory {
     /// The age of the last backup that can be restored, and what it is.
     newest: Option<(Duration, String)>,
-    /// Whether that is in an archive without a key.
-    is_plain_archive: bool,
-    /// The snapshots that are not encrypted.
-    plain_snapshots: Vec<PathBuf>,
+    /// The timelines from before an archive was encrypted.
+    plain_timelines: Vec<TimelineId>,
     damage: Vec<String>,
     agent_problems: Vec<String>,
     unchecked: Option<String>,
@@ -111,7 +88,7 @@ pub(super) fn given(
     if let Some(archive) = archive {
         let location = Location::Archive(Store::open_with(archive, environment).map_err(failed)?);
         let maker = Maker::Client(ClientTask::RunArchive { archive: archive.to_owned() });
-        sources.push(Source { location, is_expected: true, maker, timer: Timer::default() });
+        sources.push(Source { location, is_expected: true, maker, is_default: false });
     }
     if let Some(directory) = directory {
         let maker = Maker::Client(ClientTask::SaveBackup { directory: directory.clone() });
@@ -119,7 +96,7 @@ pub(super) fn given(
             location: Location::Snapshots(directory),
             is_expected: true,
             maker,
-            timer: Timer::default(),
+            is_default: false,
         });
     }
     Ok(sources)
@@ -135,9 +112,11 @@ pub(super) fn of_units(environment: &Environment) -> Vec<Source> {
         let unit_path = environment.get("SYSTEMD_UNIT_PATH").map(String::as_str);
         let service = Service::find_unit(unit, unit_path)?;
         let launch = service.launch();
-        let mut timer = launch.as_ref().map(|(launch, _)| Timer::of(launch)).unwrap_or_default();
+        let is_by_default = launch
+            .as_ref()
+            .is_ok_and(|(launch, _)| launch.variable("BACKUP_BY_DEFAULT") == Some("true"));
         // A masked unit is not found.
-        timer.is_default &= Service::find_unit(trigger, unit_path).is_some();
+        let is_default = is_by_default && Service::find_unit(trigger, unit_path).is_some();
         let location = launch.and_then(|(launch, _)| {
             if unit == trigger {
                 let variables = launch.variables.iter().cloned().collect();
@@ -154,7 +133,7 @@ pub(super) fn of_units(environment: &Environment) -> Vec<Source> {
             location,
             is_expected: service.is_enabled(trigger),
             maker: Maker::Unit(advice),
-            timer,
+            is_default,
         })
     };
     units.into_iter().filter_map(source).collect()
@@ -202,11 +181,13 @@ async fn archive(
         Some((end, timeline.is_encrypted()))
     });
     let (last, is_encrypted) = ends.max_by_key(|(to, _)| to.time).unzip();
+    let plain = catalog.timelines.iter().filter(|timeline| !timeline.is_encrypted());
+    let plain_timelines =
+        plain.filter(|_| is_encrypted == Some(true)).map(|timeline| timeline.id).collect();
     let problems = catalog.heartbeat.map(|it| archive_agent::problems(&it, is_expected, began));
     Ok(Inventory {
         newest: last.map(|to| (Time::now().since(to.time), format!("revision {}", to.revision))),
-        is_plain_archive: is_encrypted == Some(false),
-        plain_snapshots: Vec::new(),
+        plain_timelines,
         damage: catalog.damage,
         agent_problems: problems.unwrap_or_default(),
         unchecked: last.map(|_| {
@@ -243,10 +224,7 @@ async fn snapshots(
     deadline: Instant,
 ) -> Result<Inventory, String> {
     let files = blocking(deadline, move || list(&directory)).await.ok_or(LATE)??;
-    let paths = files.iter().map(|(.., path)| path.clone());
-    let plain_snapshots = paths.filter(|path| path.extension().is_some_and(|it| it == "db"));
-    let mut found =
-        Inventory { plain_snapshots: plain_snapshots.collect(), ..Inventory::default() };
+    let mut found = Inventory::default();
     for (time, bytes, path) in files {
         let name = path.display().to_string();
         let pki_dir = pki_dir.map(Path::to_owned);
@@ -265,9 +243,9 @@ async fn snapshots(
             }
             None | Some(Err(SnapshotError::Open { .. })) => {
                 found.unchecked = Some(format!(
-                    "whether {name} is intact: check the file with `etcdutl snapshot status {}{}`",
+                    "whether {name} is intact: check the file with `etcdutl snapshot status {}`{}",
                     shell_word(&name),
-                    if name.ends_with(".age") { " --identity FILE" } else { "" }
+                    if name.ends_with(".age") { " and --encryption-key or --identity" } else { "" }
                 ));
             }
             Some(Err(error)) => {
@@ -343,9 +321,7 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
 fn check_own(facts: &Facts, report: &mut Report) -> Option<bool> {
     let Facts { backups, survey, now, .. } = facts;
     let here = survey.probes.iter().find(|it| it.is_here && it.responds());
-    let is_encrypted = here.is_some_and(Probe::is_encrypted);
-    let is_any_encrypted = survey.seen().iter().any(|it| it.probe.is_encrypted());
-    let is_exposed = |found: &Inventory| is_any_encrypted && found.is_plain_archive;
+    let is_any_encrypted = survey.seen().iter().any(|seen| seen.probe.is_encrypted());
     let started = here.and_then(|it| it.metrics.value("process_start_time_seconds"));
     let is_first_due = started.is_some_and(|started| now - started > FIRST_BACKUP_SECONDS);
     let is_fresh = |it: &Backup| it.found.as_ref().is_ok_and(|found| it.source.is_fresh(found));
@@ -365,19 +341,13 @@ fn check_own(facts: &Facts, report: &mut Report) -> Option<bool> {
         };
         // What a unit has left before it was turned off matters only if there is nothing newer.
         let is_left = found.newest.is_some() && (!has_fresh || source.is_fresh(found));
-        let has_fresh_other = backups.iter().any(|it| {
-            is_fresh(it) && it.source.name() != name && !it.found.as_ref().is_ok_and(is_exposed)
-        });
-        let is_on = source.is_expected || (source.timer.is_default && !has_fresh_other);
-        if is_exposed(found) && (is_on || source.is_fresh(found)) {
-            report.add(plain_archive(survey, source));
+        let has_fresh_other =
+            backups.iter().any(|other| is_fresh(other) && other.source.name() != name);
+        let is_on = source.is_expected || (source.is_default && !has_fresh_other);
+        if is_any_encrypted {
+            report.add_all(plain_timelines(&name, found));
         }
-        if is_encrypted && found.newest.as_ref().is_some_and(|(_, name)| name.ends_with(".age")) {
-            report.add_all(plain_snapshots(&name, found));
-        }
-        if is_on && is_encrypted && source.timer.lacks_key {
-            report.add(missing_key(survey, &name, found));
-        } else if is_on && !source.is_expected && !is_first_due && found.newest.is_none() {
+        if is_on && !source.is_expected && !is_first_due && found.newest.is_none() {
             report.unchecked(format!(
                 "the backups of {name}: the first backup is taken after the member has started"
             ));
@@ -422,67 +392,23 @@ fn with_log(survey: &Survey, finding: Finding) -> Finding {
     finding.advise("If the backup fails, the log says why:", &Advice::ReadBackupLog, &survey.here())
 }
 
-fn missing_key(survey: &Survey, directory: &str, found: &Inventory) -> Finding {
-    let summary =
-        "Backups have stopped: the data is encrypted, but no key is set to encrypt the backups.";
-    let plaintext = found.newest.iter().filter(|(_, name)| !name.ends_with(".age"));
-    let finding = Finding::new(Severity::Warning, "backup", summary)
-        .evidence(["BACKUP_ENCRYPT_TO is not set, and BACKUP_PLAINTEXT is false".to_owned()])
-        .evidence(plaintext.map(|_| {
-            format!(
-                "earlier backups in {directory} are in plaintext; delete them once \
-            you have an encrypted backup"
-            )
-        }));
-    if let Some(keys) = known_recipients(survey) {
-        let text = format!(
-            "Another member already has a backup key. Add \
-                BACKUP_ENCRYPT_TO={keys} to /etc/etcd/backup.conf, and take a \
-                backup:"
-        );
-        return finding.advise(&text, &Advice::MakeBackup, &survey.here());
-    }
-    finding
-        .advise(
-            "Create a backup key. Then move the private key file backup.identity, which you need \
-                for a restore, to another machine:",
-            &Advice::EncryptBackups,
-            &survey.here(),
-        )
-        .advice(
-            "Alternatively, edit /etc/etcd/backup.conf: set BACKUP_ENCRYPT_TO to \
-            an existing key, or set BACKUP_PLAINTEXT=true.",
-        )
-}
-
-fn plain_snapshots(directory: &str, found: &Inventory) -> Option<Finding> {
-    let files: Vec<String> = found.plain_snapshots.iter().map(|path| shell_path(path)).collect();
-    (!files.is_empty()).then(|| {
-        let summary = "The data is encrypted, but earlier backups of it are in plaintext.";
-        Finding::new(Severity::Note, "backup-plaintext", summary)
-            .evidence([format!("snapshots in {directory} that are not encrypted: {}", files.len())])
+/// An archive's objects are never rewritten, and only an operator may give up its history early.
+fn plain_timelines(archive: &str, found: &Inventory) -> Option<Finding> {
+    let prune =
+        |id| format!("etcdctl archive prune --archive {} --timeline {id}", shell_word(archive));
+    let commands: Vec<String> = found.plain_timelines.iter().map(prune).collect();
+    (!commands.is_empty()).then(|| {
+        let summary = "The archive still has data in plaintext, from before it was encrypted.";
+        Finding::new(Severity::Note, "archive-plaintext", summary)
+            .evidence([format!(
+                "timelines in {archive} that are not encrypted: {}",
+                commands.len()
+            )])
             .remedy(
-                "Once you have checked that you can decrypt the newest backup, delete them:",
-                format!("rm {}", files.join(" ")),
+                "That data is deleted when it expires. To delete it now:",
+                commands.join(" && "),
             )
     })
-}
-
-fn plain_archive(survey: &Survey, source: &Source) -> Finding {
-    let summary = "The data is encrypted, but its archive is in plaintext.";
-    let on = if source.has_unit() { survey.here() } else { Installation::unknown() };
-    Finding::new(Severity::Warning, "archive-plaintext", summary)
-        .evidence([format!("the newest archived data in {} is not encrypted", source.name())])
-        .advise(
-            "Create a key for the archive. Then move the key file, which you \
-                need for a restore, to another machine:",
-            &Advice::EncryptArchive,
-            &on,
-        )
-        .advice(
-            "Configure the same key on every archive agent. Data that is \
-                already archived stays in plaintext until it is pruned.",
-        )
 }
 
 fn judge(survey: &Survey, source: &Source, found: &Inventory, report: &mut Report) {

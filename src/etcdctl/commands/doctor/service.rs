@@ -354,7 +354,7 @@ fn is_new(config: &Config) -> bool {
 /// A machine that `etcd cert recover` has given the CAs, and that has no certificates yet.
 fn with_only_cas(config: &Config) -> Option<Membership> {
     let layout = Layout::of(config.pki_dir.as_ref()?);
-    let note = startup::awaited_recovery_file(&layout.member_file());
+    let note = etcd_config::awaited_recovery_file(&layout.member_file());
     if !note.exists() || layout.pair(Purpose::Server, "").certificate.exists() {
         return None;
     }

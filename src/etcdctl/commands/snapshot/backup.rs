@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use tonic::{Code, Response, Status};
 
 use super::backup_service::{apply_variables, check_lasts, note_directory, note_policy};
+use super::earlier_backups::encrypt_in_place;
 use super::retention::{Disk, plan};
 use super::save::{remove_abandoned, save_until_signal};
 use crate::commands::command;
@@ -24,8 +25,11 @@ use etcd_base::types::go_formats::io_error;
 use etcd_command::Command;
 use etcd_command::failure::{ExitKind, Failure, describe};
 use etcd_command::output::show;
+use etcd_installation::backup_timestamp as timestamp;
 use etcd_proto::members::{EncryptionRequest, RecordBackupRequest};
-use etcdutl::encryption::{ENCRYPT_TO, recipients};
+use etcd_snapshot::at_rest::AtRest;
+use etcd_snapshot::encryption::Recipients;
+use etcdutl::encryption::{ENCRYPT_TO, PLAINTEXT, recipients};
 
 /// The free space is measured again after this many bytes, since others write to the disk too.
 const CHECK_BYTES: u64 = 4 << 20;
@@ -43,8 +47,6 @@ pub(super) const MAX_DISK_PERCENT: Flag<u64> = Flag::new(
     "maximum percentage of the disk that backups may use; 0 disables the space checks",
 )
 .default("25");
-pub(super) const PLAINTEXT: Flag<bool> =
-    Flag::new("plaintext", "allow an unencrypted backup even if the member encrypts its data");
 flags! { FLAGS + [KEEP, MAX_DISK_PERCENT, ENCRYPT_TO, PLAINTEXT];
     SERVICE: bool = settings::SERVICE.spec.name,
         "read the BACKUP_* variables, and connect to the member of etcd.service";
@@ -56,7 +58,9 @@ pub(crate) static COMMAND: Command = Command {
     run: Some(|_, parsed, environment| block_on(run(parsed, environment))),
     description: "Saves a snapshot of the first endpoint as etcd-TIME.db, removes the oldest\n\
                   etcd-TIME.db files, and records the new backup in the cluster. From then on\n\
-                  `etcdctl doctor` expects a backup every day.",
+                  `etcdctl doctor` expects a backup every day.\n\n\
+                  If the member encrypts its data, the snapshots in the directory are encrypted\n\
+                  too, and its master key opens them. --encrypt-to chooses other keys.",
     example: "snapshot backup /backup/etcd --keep 14",
     ..command(
         "snapshot backup",
@@ -91,24 +95,16 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
             "--keep must be at least 1, and --max-disk-percent at most 100",
         ));
     }
-    let recipients = recipients(values)?;
+    let chosen = recipients(values)?;
     let mut session = Session::open_without_timeout(values, environment).await?;
     if let [first, _, ..] = session.endpoints() {
         session.client = session.log_in_at(first).await?;
     }
     let limit = values.get(&COMMAND_TIMEOUT);
     // This also fails for a member that is down, for which the download would wait.
-    if is_encrypted(&session, limit).await? && recipients.is_empty() && !values.get(&PLAINTEXT) {
-        return Err(Failure::new(
-            ExitKind::Error,
-            format!(
-                "nothing was saved, because the member encrypts its data at rest and the backup \
-                 would be unencrypted: pass \
-             --encrypt-to or --plaintext; for etcd-backup.timer set BACKUP_ENCRYPT_TO or \
-             BACKUP_PLAINTEXT=true in {SETTINGS}"
-            ),
-        ));
-    }
+    let at_rest = at_rest(&session, limit).await?;
+    let must_encrypt = at_rest != AtRest::Plaintext && !values.get(&PLAINTEXT);
+    let recipients = if must_encrypt && chosen.is_empty() { of_member(&at_rest)? } else { chosen };
     let path = dir.join(file_name(Time::now(), !recipients.is_empty()));
     let mut backups = Backups::beside(&path, keep, percent).map_err(|it| unusable(&dir, &it))?;
     let mut admit =
@@ -126,21 +122,34 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         note_directory(named, &dir);
     }
     record(&session, &path, limit).await;
-    backups.remove_after(backups.kept).map_err(|it| unusable(&dir, &it))
+    backups.remove_after(backups.kept).map_err(|error| unusable(&dir, &error))?;
+    if must_encrypt {
+        for (earlier, _) in &backups.old {
+            encrypt_in_place(earlier, &recipients)?;
+        }
+    }
+    Ok(())
+}
+
+fn of_member(at_rest: &AtRest) -> Result<Recipients, Failure> {
+    let recipients = match at_rest {
+        AtRest::Encrypted(key) => Recipients::of_member(key),
+        _ => Err("it has no key for backups, and its log says why".to_owned()),
+    };
+    recipients.map_err(|why| {
+        let text = format!(
+            "nothing was saved, because the member encrypts its data at rest, but {why}. Otherwise \
+             pass --encrypt-to or --plaintext; for etcd-backup.timer set BACKUP_ENCRYPT_TO or \
+             BACKUP_PLAINTEXT=true in {SETTINGS}"
+        );
+        Failure::new(ExitKind::Error, text)
+    })
 }
 
 fn file_name(time: Time, is_encrypted: bool) -> String {
     let time = time.to_string();
     let seconds = time.split('.').next().unwrap_or_default();
     format!("etcd-{seconds}Z.db{}", if is_encrypted { ".age" } else { "" })
-}
-
-/// The time in a name that [`file_name`] could have made.
-fn timestamp(name: &str) -> Option<&str> {
-    let name = name.strip_suffix(".age").unwrap_or(name);
-    let time = name.strip_prefix("etcd-")?.strip_suffix("Z.db")?;
-    let shape = time.chars().map(|it| if it.is_ascii_digit() { '0' } else { it });
-    shape.eq("00000000T000000".chars()).then_some(time)
 }
 
 fn unusable(dir: &Path, error: &io::Error) -> Failure {
@@ -172,11 +181,11 @@ async fn optional<T: Default>(
     }
 }
 
-async fn is_encrypted(session: &Session, limit: Duration) -> Result<bool, Failure> {
+async fn at_rest(session: &Session, limit: Duration) -> Result<AtRest, Failure> {
     let mut members = session.client.members();
     let response =
         session.request(optional(limit, members.encryption(EncryptionRequest {}))).await?;
-    Ok(!response.master_key_id.is_empty())
+    Ok(AtRest::of(&response))
 }
 
 /// A failure is only a warning: a backup is worth all the more when the quorum is lost.

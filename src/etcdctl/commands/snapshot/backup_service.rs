@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use super::backup::{KEEP, MAX_DISK_PERCENT, PLAINTEXT, SETTINGS};
+use super::backup::{KEEP, MAX_DISK_PERCENT, SETTINGS};
 use crate::session::Environment;
 use crate::session::client_log::log;
 use etcd_base::args::Values;
@@ -13,7 +13,7 @@ use etcd_base::files::parent;
 use etcd_command::failure::Failure;
 use etcd_config::{Policy, Service, unknown_backup_variables};
 use etcd_installation::Lasting;
-use etcdutl::encryption::ENCRYPT_TO;
+use etcdutl::encryption::{ENCRYPT_TO, PLAINTEXT};
 
 /// Sets the flags from the service's variables, and returns `BACKUP_DIR` if that is set.
 pub(super) fn apply_variables<'a>(
@@ -24,15 +24,13 @@ pub(super) fn apply_variables<'a>(
     for warning in unknown_backup_variables(environment.keys().map(String::as_str)) {
         log("warn", &[("msg", &warning)]);
     }
-    // An installation from before `backup-defaults.conf` has no limit, and saves plaintext.
-    for (name, flag, fallback) in [
-        ("BACKUP_KEEP", KEEP.spec, None),
-        ("BACKUP_MAX_DISK_PERCENT", MAX_DISK_PERCENT.spec, Some("0")),
-        ("BACKUP_PLAINTEXT", PLAINTEXT.spec, Some("true")),
+    for (name, flag, may_be_empty) in [
+        ("BACKUP_KEEP", KEEP.spec, false),
+        ("BACKUP_MAX_DISK_PERCENT", MAX_DISK_PERCENT.spec, true),
+        ("BACKUP_PLAINTEXT", PLAINTEXT.spec, true),
     ] {
-        let value = environment.get(name).map(String::as_str);
-        let value = value.filter(|value| !value.is_empty() || fallback.is_none());
-        if let Some(value) = value.or(fallback).filter(|_| !values.is_given(&flag)) {
+        let value = environment.get(name).filter(|value| !(may_be_empty && value.is_empty()));
+        if let Some(value) = value.filter(|_| !values.is_given(&flag)) {
             values.set(&flag, value).map_err(|why| invalid(name, &why))?;
         }
     }
@@ -54,7 +52,7 @@ pub(super) fn check_lasts(dir: &Path) -> Result<(), Failure> {
         path: dir.to_owned(),
         is_file: false,
         setting: format!("BACKUP_DIR in {SETTINGS}"),
-        safe_dir: "/var/lib/etcd",
+        safe_dir: "/var/backups/etcd-daily",
     };
     backups.check().map_err(|why| Failure::bad_args(format!("nothing was saved, because {why}")))
 }

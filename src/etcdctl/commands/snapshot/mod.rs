@@ -2,6 +2,7 @@
 
 pub(super) mod backup;
 mod backup_service;
+mod earlier_backups;
 mod retention;
 pub(super) mod save;
 
@@ -14,7 +15,7 @@ use crate::session::settings::Settings;
 use etcd_base::args::{Parsed, Spec};
 use etcd_command::Command;
 use etcd_command::failure::Failure;
-use etcdutl::encryption::IDENTITY;
+use etcdutl::encryption::{IDENTITY, KEY, OLD_KEYS};
 use etcdutl::offline::with_private_umask;
 
 pub(super) static GROUP: Command = command("snapshot", "<subcommand> [flags]", "Manages snapshots");
@@ -49,7 +50,7 @@ pub(super) static RESTORE: Command = Command {
 };
 
 pub(super) static STATUS: Command = Command {
-    flags: &[IDENTITY.spec],
+    flags: &[IDENTITY.spec, KEY.spec, OLD_KEYS.spec],
     run: Some(|command, parsed, environment| {
         run_deprecated(
             |parsed| etcdutl::snapshot_status(parsed, level(&parsed.values)),

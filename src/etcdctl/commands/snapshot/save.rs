@@ -32,8 +32,7 @@ use etcd_snapshot::encryption::Recipients;
 use etcdutl::encryption::{ENCRYPT_TO, recipients};
 
 const PLAINTEXT: &str = "the member encrypts its data at rest, but this snapshot is in plaintext: \
-                         pass --encrypt-to, or for etcd-backup.timer set BACKUP_ENCRYPT_TO in \
-                         /etc/etcd/backup.conf";
+                         pass --encrypt-to, or use `etcdctl snapshot backup DIRECTORY`";
 
 pub(crate) static COMMAND: Command = Command {
     flags: &[ENCRYPT_TO.spec],
@@ -62,6 +61,9 @@ async fn snapshot_save(parsed: &mut Parsed, environment: &Environment) -> Result
         )));
     }
     let version = save_until_signal(&session, &path, &recipients, &mut |_| Ok(())).await?;
+    if recipients.is_empty() && is_encrypted_at_rest(&session.client).await {
+        log("warn", &[("msg", PLAINTEXT), ("path", &path.display().to_string())]);
+    }
     show(format!("Snapshot saved at {}\n", path.display()).as_bytes())?;
     if session.output.level == Level::V3_7 && !version.is_empty() {
         show(format!("Server version {version}\n").as_bytes())?;
@@ -84,18 +86,14 @@ pub(super) async fn save_until_signal(
         .map_err(|error| interrupted(format!("cannot listen for signals: {error}")))?;
     // On a signal the snapshot download's future is dropped, which removes the `.part` file.
     let saving = save(session, path, recipients, admit);
-    let version = tokio::select! {
-        ended = saving => ended?,
+    tokio::select! {
+        ended = saving => ended,
         signal = signals.next() => {
             let name = signal.name();
             let text = format!("{name}: nothing was saved, the unfinished file was removed");
-            return Err(interrupted(text));
+            Err(interrupted(text))
         }
-    };
-    if recipients.is_empty() && is_encrypted_at_rest(&session.client).await {
-        log("warn", &[("msg", PLAINTEXT), ("path", &path.display().to_string())]);
     }
-    Ok(version)
 }
 
 /// Removes the `.part` file of a run that was killed. That of a live one stays.
@@ -108,7 +106,7 @@ fn interrupted(message: impl Into<String>) -> Failure {
 }
 
 /// The `.part` file of a download. It is removed on drop unless it has been renamed.
-struct PartFile {
+pub(super) struct PartFile {
     dir: Resolved,
     path: PathBuf,
     /// The open `.part` file; holds an flock, so that no other `snapshot save` writes to it.
@@ -119,7 +117,7 @@ struct PartFile {
 impl PartFile {
     /// Creates and locks the download's `.part` file. One left by a killed run is replaced: another
     /// user may own it, or have it open.
-    fn begin(path: PathBuf) -> Result<Self, Failure> {
+    pub(super) fn begin(path: PathBuf) -> Result<Self, Failure> {
         let shown = path.display();
         let to_failure = |error: std::io::Error| {
             let why = io_error(&error);
@@ -154,6 +152,20 @@ impl PartFile {
         let file = options.create_new(true).open(&entry).map_err(to_failure)?;
         lock(&file)?;
         Ok(Self { dir, path, file, is_renamed: false })
+    }
+
+    pub(super) fn file(&self) -> &std::fs::File {
+        &self.file
+    }
+
+    /// Gives the complete file its final name, in the same directory.
+    pub(super) fn rename_to(&mut self, path: &Path) -> std::io::Result<()> {
+        std::fs::rename(self.dir.entry(&self.path), self.dir.entry(path))?;
+        self.is_renamed = true;
+        // Sync the directory so that the rename survives a power cut. Some network file systems
+        // refuse this and do not need it.
+        let _ = files::sync_dir(files::pinned(files::parent(path)));
+        Ok(())
     }
 }
 
@@ -190,17 +202,9 @@ async fn save(
     let fields =
         [("msg", "fetched snapshot"), ("endpoint", &endpoint), ("size", &fetched), ("took", &took)];
     log("info", &fields);
-    std::fs::rename(partial.dir.entry(&partial.path), partial.dir.entry(path)).map_err(
-        |error| {
-            let from = &shown;
-            let to = path.display();
-            interrupted(format!("could not rename {from} to {to} ({error})"))
-        },
-    )?;
-    partial.is_renamed = true;
-    // Sync the directory so that the rename survives a power cut. Some network file systems refuse
-    // this and do not need it.
-    let _ = files::sync_dir(files::pinned(files::parent(path)));
+    partial.rename_to(path).map_err(|error| {
+        interrupted(format!("could not rename {shown} to {} ({error})", path.display()))
+    })?;
     log("info", &[("msg", "saved"), ("path", &path.display().to_string())]);
     Ok(version)
 }

@@ -10,7 +10,8 @@ use bytes::Bytes;
 use self::advice::Advice;
 use self::print::{Preview, Style, keys};
 use crate::commands::archive::flags::{
-    ARCHIVE, IDENTITY, SCRATCH_DIR, TIMELINE, TO_REVISION, TO_TIME, failed, source, target,
+    ARCHIVE, IDENTITY, KEY, OLD_KEYS, SCRATCH_DIR, TIMELINE, TO_REVISION, TO_TIME, failed, source,
+    target,
 };
 use crate::commands::command;
 use crate::commands::kv::key_range::bytes;
@@ -27,7 +28,7 @@ use etcd_command::format::Format;
 use etcd_command::output::show;
 use etcd_proto::etcdserverpb::RangeRequest;
 
-flags! { FLAGS + [TO_REVISION, TO_TIME, ARCHIVE, IDENTITY, TIMELINE, SCRATCH_DIR];
+flags! { FLAGS + [TO_REVISION, TO_TIME, ARCHIVE, IDENTITY, KEY, OLD_KEYS, TIMELINE, SCRATCH_DIR];
     ALL_KEYS: bool = "all-keys", "undo changes to all keys, instead of one prefix";
     DELETION: i64 = "deletion", "undo the deletion of this revision, instead of the newest one";
     DRY_RUN: bool = "dry-run", "only show what would change";

@@ -159,7 +159,7 @@ impl Archive {
         let folders = entries.filter(|entry| entry.path().is_dir());
         let mut names: Vec<_> =
             folders.map(|entry| entry.file_name().into_string().unwrap()).collect();
-        names.retain(|name| name != "heartbeats" && name != "requests");
+        names.retain(|name| !["heartbeats", "requests", "keys"].contains(&name.as_str()));
         names.sort();
         names
     }

@@ -25,8 +25,8 @@ fn every_kind_of_advice_has_a_scenario() {
         Start Restart Stop KeepOff ReadLog Set Unset Rejoin Recover RecoverBackup Leave
         RejoinWithToken Join SaveStore OwnFiles ProtectKey SyncClock
         CreateToken StartIssuer RenewCertificates RenewApplications RotateCas MakeBackup
-        EnableBackups EncryptBackups StartArchive ReadBackupLog ReadPkiLog ScheduleRenewal
-        EncryptArchive TakeOver ShowTransition FinishTransition;
+        EnableBackups StartArchive ReadBackupLog ReadPkiLog ScheduleRenewal
+        TakeOver ShowTransition FinishTransition;
         Compact Defragment DisarmAlarms EnableAuthentication RemoveMember ListMembers ShowLoad
         ShowSpace SaveSnapshot SaveBackup RunArchive ForgetBackup;
         Init InitCertificates InitAtAddress SetAddress Join JoinAnew JoinAsApplication Rejoin Leave

@@ -1,6 +1,6 @@
 //! The daily backups: their space, their key, and what the cluster knows of them.
 
-use super::{Operator, advised, assert_has, finding};
+use super::{Operator, assert_has, finding};
 use crate::support::allowed::own_disk;
 use crate::support::backup_unit;
 use crate::support::cluster::{Cluster, Plan};
@@ -60,63 +60,32 @@ async fn the_cluster_knows_the_backup_of_a_learner_also_when_that_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_encrypted_member_is_not_saved_in_plaintext_by_default() {
+async fn turning_encryption_on_leaves_doctor_only_the_earlier_timeline_to_report() {
     let mut cluster = Cluster::start(Plan::of(1).steady()).await;
-    let operator = Operator::beside(&cluster, 0)
-        .with_timer("BACKUP_BY_DEFAULT=true\nBACKUP_PLAINTEXT=false\n");
+    let operator = Operator::beside(&cluster, 0).with_timer("BACKUP_BY_DEFAULT=true\n");
     assert_has(
         &operator.loses(&["backup", "no-backup"])["not_checked"],
         "the first backup is taken after the member has started",
     );
-    operator.succeed("etcdutl encryption keygen key && etcdctl snapshot save plain.db");
-    cluster.stop(0);
-    cluster.launch_with(0, &[&format!("--encryption-key={}", operator.path("key").display())]);
-    cluster.wait_ready(0).await;
-    let refused = operator.run(&service());
-    assert_has(&refused.stderr, "BACKUP_ENCRYPT_TO");
-    assert!(refused.code == Some(1) && !operator.path("backups").exists());
-    let advice = advised(&operator.finds("backup", "no key"), "keygen");
-    operator.succeed(&advice.replace("/etc/etcd/", ""));
-    operator.succeed(&service());
-    operator.succeed("etcdutl snapshot status backups/etcd-*Z.db.age --identity backup.identity");
-    assert!(finding(&operator.report(), "backup", "").is_none());
-    operator.succeed("touch -d yesterday plain.db && mv plain.db backups/");
-    operator.follow(&operator.finds("backup-plaintext", "plain.db"), "rm ");
-    operator.loses(&["backup-plaintext", "backup"]);
-    // An installation from before these settings goes on as it did.
-    assert_has(&operator.with_timer("").succeed(&service()), "Snapshot saved");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn turning_encryption_on_shows_the_timer_and_the_archive_without_a_key_at_once() {
-    let mut cluster = Cluster::start(Plan::of(1).steady()).await;
-    let operator = Operator::beside(&cluster, 0)
-        .with_timer("BACKUP_BY_DEFAULT=true\nBACKUP_PLAINTEXT=false\n");
     let settings = format!("ETCDCTL_ARCHIVE={}\n", operator.path("archive").display());
     let file = operator.write("archive.conf", &settings);
     operator
         .write("etcd-archive.service", &format!("[Service]\nEnvironmentFile={}\n", file.display()));
-    let start_agent = || {
-        Process::start(&mut operator.shell("set -a; . ./archive.conf; exec etcdctl archive run"))
-    };
-    let mut agent = start_agent();
-    let report = operator
-        .until("the archive", |it| it["checked"].to_string().contains("/archive (the last"));
+    let _agent =
+        Process::start(&mut operator.shell("set -a; . ./archive.conf; exec etcdctl archive run"));
+    let report = operator.until("the archive", |report| {
+        report["checked"].to_string().contains("/archive (the last")
+    });
     assert!(finding(&report, "archive-plaintext", "").is_none());
 
     operator.succeed("etcdutl encryption keygen key");
     cluster.stop(0);
     cluster.launch_with(0, &[&format!("--encryption-key={}", operator.path("key").display())]);
     cluster.wait_ready(0).await;
-    let report = operator.until("both findings", |report| {
-        ["backup", "archive-plaintext"].iter().all(|id| finding(report, id, "keygen").is_some())
-    });
-    let advice = advised(&finding(&report, "archive-plaintext", "").unwrap(), "keygen");
-    operator.succeed(&advice.replace("/etc/etcd/", ""));
-    agent.signal("TERM");
-    agent.wait_end();
-    let _agent = start_agent();
+    operator.succeed(&service());
+    operator.follow(&operator.finds("archive-plaintext", "archive prune"), "etcdctl archive prune");
     operator.loses(&["archive-plaintext", "backup"]);
+    operator.succeed("etcdctl archive verify --archive archive --encryption-key key");
 }
 
 #[test]

@@ -11,8 +11,7 @@ use crate::machine::settings::initial_cluster;
 use crate::report::Report;
 use etcd_base::types::shell::shell_word;
 use etcd_base::types::url::Url;
-use etcd_cluster::startup::awaited_recovery_file;
-use etcd_config::Config;
+use etcd_config::{Config, awaited_recovery_file};
 use etcd_installation::{Advice, CertTask, Installation};
 use etcd_pki::certs::{Action, Layout, Purpose, Step};
 
