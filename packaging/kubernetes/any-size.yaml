@@ -268,7 +268,7 @@ subjects:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: etcd-label-5064f177
+  name: etcd-label-c8f0ae25
   labels:
     app.kubernetes.io/instance: etcd
     app.kubernetes.io/name: etcd-label

@@ -572,7 +572,10 @@ def replaces_no_member_before_the_end(lab: Lab) -> None:
     for command in ("rejoin", "join"):
         db3.fails(f"etcd {command} {token} --force", "`etcd leave db3` and then `etcd cert transition finish`")
     advice = json.dumps(findings(db2)["member-down"]["remedies"])
-    require("etcd cert transition status" in advice and "join -" not in advice and "token create" not in advice, f"doctor advises {advice}")
+    require(
+        "etcd cert transition status" in advice and "join -" not in advice and "token create" not in advice,
+        f"doctor advises {advice}",
+    )
     db2.fails("etcd cert transition status", "if it is lost, run `etcd leave db3`")
     db2.run("etcd leave db3")
     seen = {client["address"] for client in json.loads(db1.run("etcd cert transition status -w json"))["old_clients"]}
