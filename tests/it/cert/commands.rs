@@ -159,7 +159,7 @@ fn an_interrupted_run_is_continued() {
 }
 
 /// Whether the file belongs to one set of CAs, unlike their records and the `.gitignore`.
-fn is_of_set(certs: &CertDir, path: &std::path::Path) -> bool {
+fn is_of_set(certs: &CertDir, path: &Path) -> bool {
     !path.starts_with(certs.path("ca/issued")) && path != certs.path(".gitignore")
 }
 
