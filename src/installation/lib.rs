@@ -2,9 +2,9 @@
 //! certificates it has. The daemon and every command find that out here, and word their advice here.
 
 mod advice;
+mod backups;
 mod cert_task;
 mod client_task;
-mod daily_backups;
 mod denial;
 mod description;
 mod directories;
@@ -24,9 +24,9 @@ mod trust;
 mod yaml_lines;
 
 pub use advice::{Advice, RotationStep, keygen_command, unit_commands};
+pub use backups::backup_timestamp;
 pub use cert_task::CertTask;
 pub use client_task::ClientTask;
-pub use daily_backups::backup_timestamp;
 pub use denial::Denial;
 pub use description::{Certificates, Installation, Starter};
 pub use directories::{prepare_directories, restore_pki_directories};

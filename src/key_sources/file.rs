@@ -41,8 +41,8 @@ impl FileKey {
                     LoadCredential= in the systemd unit"
                 }
                 _ => {
-                    "specify an existing key file; `etcdutl encryption keygen FILE` creates a new \
-                     key"
+                    "put the key file there; only for data that is not encrypted yet, `etcdutl \
+                     encryption keygen FILE` creates a new key"
                 }
             };
             format!("cannot read the master key ({error}): {advice}")

@@ -39,18 +39,26 @@ backups_follow_their_settings() {
 
 newest_backup() { find /var/backups/etcd-daily -name 'etcd-*Z.db*' | sort | tail -n 1; }
 
+is_archived_after() { # ARCHIVE MILLISECONDS
+  [ "$(sed 's/.*"restorable":\([0-9]*\).*/\1/' "$1/active.json")" -gt "$2" ]
+}
+
 # The member holds the key "after".
-recovers_after_a_wipe() {
+recovers_after_a_wipe() { # [ARCHIVE]
   local advice
   systemctl start etcd-backup
+  advice="etcd recover $(newest_backup)"
+  if [ -n "${1:-}" ]; then
+    advice="etcd recover --archive $1"
+    eventually is_archived_after "$1" "$(date +%s%3N)"
+  fi
   systemctl stop etcd
   rm -rf /var/lib/etcd/*
-  advice="etcd recover $(newest_backup)"
   [[ $(bare etcdctl doctor || true) == *"$advice"* ]]
   [[ $(bare etcd recover --yes 2>&1 || true) == *"$advice"* ]]
   bare bash -c "$advice --yes" >/dev/null
   holds after update
-  ok "the snapshots outlast a wipe of /var/lib/etcd, and doctor and recover name the newest"
+  ok "the backups outlast a wipe of /var/lib/etcd, and doctor and recover advise: $advice"
 }
 
 is_backed_up_after() { # BACKUP

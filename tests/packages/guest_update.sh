@@ -66,5 +66,5 @@ updates_by_apt() {
   apt-get -qq update
   updates_running_service deb_version apt-get -qq upgrade
   backups_follow_encryption
-  recovers_after_a_wipe
+  recovers_after_a_wipe /var/lib/etcd-archive
 }

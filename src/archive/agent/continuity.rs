@@ -44,10 +44,10 @@ pub(super) enum Divergence {
     Missing(i64),
     #[error(
         "the cluster's revisions up to {0} differ from the archived revisions: the cluster was \
-         restored, or --encrypt-to has changed"
+         restored, or the archive's encryption has changed"
     )]
     Differs(i64),
-    #[error("--encrypt-to has changed")]
+    #[error("the archive's encryption has changed")]
     Recipients,
     #[error(
         "the archive agent cannot confirm that the endpoints belong to the archived cluster, \

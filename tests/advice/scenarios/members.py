@@ -162,11 +162,16 @@ def lost_data(cluster: Cluster) -> None:
     db1 = cluster.hosts[0]
     with cluster.writer.paused:
         eventually(lambda: cluster.check_writes(db1))
-        db1.run("etcdctl snapshot save /root/last.db")
+        if cluster.setup.is_packaged:
+            # A backup that is under way may have begun before the last write.
+            db1.run("systemctl start etcd-backup && systemctl start etcd-backup")
+        else:
+            db1.run("etcdctl snapshot save /root/last.db")
         for host in cluster.hosts:
             cluster.setup.stop(host)
             host.run(f"find {cluster.setup.data_dir(host)} -mindepth 1 -delete")
-    command = cluster.refusal(db1, cluster.setup.with_settings(db1, "recover"), "recover-backup", "BACKUP")
+    backup = "/var/backups/etcd-daily/" if cluster.setup.is_packaged else "BACKUP"
+    command = cluster.refusal(db1, cluster.setup.with_settings(db1, "recover"), "recover-backup", backup)
     recover(cluster, command.replace("BACKUP", "/root/last.db"), "")
 
 

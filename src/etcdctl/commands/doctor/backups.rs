@@ -37,6 +37,7 @@ const MAX_ARCHIVE_AGE: Duration = Duration::from_secs(15 * 60);
 pub(super) const MAX_SNAPSHOT_AGE: Duration = Duration::from_secs(26 * 3600);
 /// For how many seconds after a member's start its first backup may be missing.
 const FIRST_BACKUP_SECONDS: f64 = 120.0;
+const WITH_KEY: &str = " and --encryption-key or --identity";
 pub(super) const LATE: &str = "the files could not be read in time";
 
 enum Location {
@@ -193,9 +194,10 @@ async fn archive(
         unchecked: last.map(|_| {
             format!(
                 "the contents of the objects in {}: check them with `etcdctl archive verify \
-                 --archive {}`",
+                 --archive {}`{}",
                 store.location(),
-                shell_word(store.location())
+                shell_word(store.location()),
+                if is_encrypted == Some(true) { WITH_KEY } else { "" }
             )
         }),
     })
@@ -245,7 +247,7 @@ async fn snapshots(
                 found.unchecked = Some(format!(
                     "whether {name} is intact: check the file with `etcdutl snapshot status {}`{}",
                     shell_word(&name),
-                    if name.ends_with(".age") { " and --encryption-key or --identity" } else { "" }
+                    if name.ends_with(".age") { WITH_KEY } else { "" }
                 ));
             }
             Some(Err(error)) => {
