@@ -21,9 +21,10 @@ impl Installation {
     /// Returns an error for each that stays open.
     pub fn close_secret_files(&self) -> Vec<String> {
         let has_secret = |file: &Path| {
-            let place = format!("{}:", file.display());
-            let is_set_here =
-                |name: &str| self.launch.sources.get(name).is_some_and(|at| at.starts_with(&place));
+            let prefix = format!("{}:", file.display());
+            let is_set_here = |name: &str| {
+                self.launch.sources.get(name).is_some_and(|at| at.starts_with(&prefix))
+            };
             self.launch
                 .variables
                 .iter()

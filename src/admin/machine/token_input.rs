@@ -77,7 +77,7 @@ pub(super) fn given(args: &Args) -> Result<Option<Token>, CommandError> {
 
 /// Asks for the token at a terminal, and otherwise reads standard input.
 pub(super) fn entered() -> Result<Token, CommandError> {
-    let text = if io::stdin().is_terminal() { ask() } else { read(io::stdin()) };
+    let text = if io::stdin().is_terminal() { prompt() } else { read(io::stdin()) };
     if text.as_ref().is_ok_and(String::is_empty) {
         return Err(CommandError::Usage(
             "standard input has no token; `etcd cert token create` creates one".to_owned(),
@@ -101,7 +101,7 @@ fn read(source: impl Read) -> io::Result<String> {
 }
 
 /// Reads from the terminal without echo.
-fn ask() -> io::Result<String> {
+fn prompt() -> io::Result<String> {
     let terminal = io::stdin();
     let usual = tcgetattr(&terminal)?;
     // Ctrl-C ends the line instead of the process, which would leave the echo off.

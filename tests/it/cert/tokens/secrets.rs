@@ -35,7 +35,7 @@ fn a_token_is_printed_once() {
 }
 
 #[test]
-fn join_reads_standard_input_or_asks_without_echo() {
+fn join_reads_standard_input_or_prompts_without_echo() {
     let certs = CertDir::ready();
     let issuer = serve(&certs, &[]);
     let text = token(&certs, &issuer, "client", "app", &["--uses=2"]);

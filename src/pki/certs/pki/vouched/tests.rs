@@ -81,7 +81,9 @@ fn each_key_recovers_what_it_vouches_for_in_each_phase_of_a_rotation() {
         (&old_key, &reissuing, &none, (RootFit::Trusted, 0, [true, true])),
         (&old_key, &after, &none, (RootFit::Replaced, 0, [false, true])),
         (&new_key, &before, &new, (RootFit::Trusted, 1, [false, true])),
-        (&new_key, &trusting, &none, (RootFit::Trusted, 0, [true, true])),
+        // No server shows the old client CA with a signature of the new root.
+        (&new_key, &trusting, &none, (RootFit::Trusted, 1, [false, true])),
+        (&new_key, &trusting, &old, (RootFit::Trusted, 0, [true, true])),
         (&new_key, &reissuing, &none, (RootFit::Trusted, 1, [false, true])),
         (&new_key, &reissuing, &old, (RootFit::Trusted, 0, [true, true])),
         (&new_key, &after, &none, (RootFit::Trusted, 0, [false, true])),
@@ -107,6 +109,8 @@ fn a_recovered_server_leads_to_every_earlier_root() {
     }
     let new = Cluster::recovered(&vouch(&lost.key(), &lost.backup(), &[]));
     let chain = new.issue(Purpose::Server, "db1");
+    let (for_gnutls, chain) = chain.split_last().unwrap();
+    assert!(for_gnutls.is_signed_by(roots.last().unwrap()));
     assert_eq!(chain.len(), 5);
     assert!(chain.windows(2).all(|pair| pair[0].is_signed_by(&pair[1])));
     assert!(roots.iter().all(|root| chain.iter().any(|link| link.is_signed_by(root))));
