@@ -89,7 +89,7 @@ fn an_operator_may_choose_another_key_or_plaintext() {
 #[test]
 fn the_released_backups_and_their_keys_open() {
     let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released");
-    let sample = unpack(&released.join("backup-keys/backups.tgz"));
+    let sample = unpack(&released.join("backup-keys/archive-and-snapshots.tgz"));
     let home = Home::with_keys();
     for name in ["archive", "daily", "backup-keys"] {
         fs::rename(sample.path().join(name), home.path(name)).unwrap();

@@ -2,6 +2,8 @@
 //! alerts fire.
 
 use std::collections::BTreeSet;
+use std::io::Write;
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 
@@ -54,7 +56,8 @@ fn every_metric_of_alerts_and_dashboard_is_exported() {
         etcdctl.arg(format!("--endpoints={}", server.url())).args(line.split(' '));
         assert!(etcdctl.args(pki.client_flags("client")).output().unwrap().status.success());
     }
-    http::request(server.address(), "GET", "/metrics");
+    // A failed handshake.
+    TcpStream::connect(server.address()).unwrap().write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
     let archive = tempfile::tempdir().unwrap();
     let of_agent = address::reserve().to_string();
     let mut agent = Kind::Ours.command("etcdctl");

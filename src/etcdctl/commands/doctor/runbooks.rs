@@ -33,10 +33,8 @@ pub(super) fn path(id: &str) -> String {
         "member-foreign" | "member-moved" | "not-a-member" | "other-cluster" => {
             "unexpected-member.md"
         }
-        "archive-plaintext" | "backup-plaintext" | "ca-rotation" | "clients-unverified"
-        | "no-authentication" | "peers-unverified" | "plaintext" | "root-key" | "transition" => {
-            "weak-security.md"
-        }
+        "archive-plaintext" | "ca-rotation" | "clients-unverified" | "no-authentication"
+        | "peers-unverified" | "plaintext" | "root-key" | "transition" => "weak-security.md",
         "advertises-localhost"
         | "force-new-cluster"
         | "next-pod"
