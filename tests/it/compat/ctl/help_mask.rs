@@ -36,6 +36,8 @@ const OURS: Entries = &[
     ("snapshot restore", "--encryption-old-keys"),
     ("snapshot restore", "--identity"),
     ("snapshot save", "--encrypt-to"),
+    ("snapshot status", "--encryption-key"),
+    ("snapshot status", "--encryption-old-keys"),
     ("snapshot status", "--identity"),
 ];
 
