@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use pprof::protos::Message;
 use pprof::{ProfilerGuard, ProfilerGuardBuilder};
-use prost::Message;
 
 /// Samples per second of processor time, as Go's profiler takes them.
 const FREQUENCY: i32 = 100;
@@ -66,6 +66,8 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
 
+    use pprof::protos::{Location, Profile};
+
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
@@ -78,7 +80,7 @@ mod tests {
         assert!(busy.join().unwrap() > 0);
         let mut bytes = Vec::new();
         flate2::read::GzDecoder::new(packed.as_slice()).read_to_end(&mut bytes).unwrap();
-        let profile = proto::Profile::decode(bytes.as_slice()).unwrap();
+        let profile = Profile::decode(bytes.as_slice()).unwrap();
         assert_eq!(profile.period, 10_000_000);
         let named = |needle| profile.string_table.iter().any(|name| name.contains(needle));
         assert!(named("spin_for_the_profile"), "{:?}", profile.string_table);
@@ -91,8 +93,7 @@ mod tests {
         assert_eq!(std::path::Path::new(path), std::env::current_exe().unwrap());
         let spin = (spin_for_the_profile as *const ()).addr() as u64;
         assert!((program.memory_start..program.memory_limit).contains(&spin));
-        let is_in_spin =
-            |location: &proto::Location| (spin..spin + 512).contains(&location.address);
+        let is_in_spin = |location: &Location| (spin..spin + 512).contains(&location.address);
         assert!(profile.location.iter().any(is_in_spin));
     }
 

@@ -1,124 +1,24 @@
-//! The messages of the `pprof` format, as far as a CPU profile needs them.
+//! Builds the messages of a profile. `pprof::Report::pprof` leaves out addresses and the mapping,
+//! without which `go tool pprof` cannot name the functions of a stripped program.
 
 use std::collections::HashMap;
 use std::time::UNIX_EPOCH;
 
 use backtrace::Symbol;
 use pprof::UnresolvedReport;
-use prost::Message;
+use pprof::protos::{Function, Label, Line, Location, Mapping, Profile, Sample, ValueType};
 
 use super::mapping;
 
 /// The ID of the only mapping.
 const PROGRAM: u64 = 1;
 
-/// pprof's `Profile` message. Strings are indexes into `string_table`.
-#[derive(Clone, PartialEq, Message)]
-pub(super) struct Profile {
-    #[prost(message, repeated, tag = "1")]
-    pub(super) sample_type: Vec<ValueType>,
-    #[prost(message, repeated, tag = "2")]
-    pub(super) sample: Vec<Sample>,
-    #[prost(message, repeated, tag = "3")]
-    pub(super) mapping: Vec<Mapping>,
-    #[prost(message, repeated, tag = "4")]
-    pub(super) location: Vec<Location>,
-    #[prost(message, repeated, tag = "5")]
-    pub(super) function: Vec<Function>,
-    #[prost(string, repeated, tag = "6")]
-    pub(super) string_table: Vec<String>,
-    #[prost(int64, tag = "9")]
-    pub(super) time_nanos: i64,
-    #[prost(int64, tag = "10")]
-    pub(super) duration_nanos: i64,
-    #[prost(message, optional, tag = "11")]
-    pub(super) period_type: Option<ValueType>,
-    #[prost(int64, tag = "12")]
-    pub(super) period: i64,
-}
-
-/// The name and unit of a sample value.
-#[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct ValueType {
-    #[prost(int64, tag = "1")]
-    kind: i64,
-    #[prost(int64, tag = "2")]
-    unit: i64,
-}
-
-/// One stack and its sample counts, innermost frame first.
-#[derive(Clone, PartialEq, Message)]
-pub(super) struct Sample {
-    #[prost(uint64, repeated, tag = "1")]
-    location_id: Vec<u64>,
-    #[prost(int64, repeated, tag = "2")]
-    pub(super) value: Vec<i64>,
-    #[prost(message, repeated, tag = "3")]
-    label: Vec<Label>,
-}
-
-#[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct Label {
-    #[prost(int64, tag = "1")]
-    key: i64,
-    #[prost(int64, tag = "2")]
-    str: i64,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(super) struct Mapping {
-    #[prost(uint64, tag = "1")]
-    id: u64,
-    #[prost(uint64, tag = "2")]
-    pub(super) memory_start: u64,
-    #[prost(uint64, tag = "3")]
-    pub(super) memory_limit: u64,
-    #[prost(uint64, tag = "4")]
-    file_offset: u64,
-    #[prost(int64, tag = "5")]
-    pub(super) filename: i64,
-    #[prost(bool, tag = "7")]
-    has_functions: bool,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(super) struct Location {
-    #[prost(uint64, tag = "1")]
-    id: u64,
-    #[prost(uint64, tag = "2")]
-    mapping_id: u64,
-    #[prost(uint64, tag = "3")]
-    pub(super) address: u64,
-    #[prost(message, repeated, tag = "4")]
-    line: Vec<Line>,
-}
-
-#[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct Line {
-    #[prost(uint64, tag = "1")]
-    function_id: u64,
-    #[prost(int64, tag = "2")]
-    line: i64,
-}
-
-#[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct Function {
-    #[prost(uint64, tag = "1")]
-    id: u64,
-    #[prost(int64, tag = "2")]
-    name: i64,
-    #[prost(int64, tag = "3")]
-    system_name: i64,
-    #[prost(int64, tag = "4")]
-    filename: i64,
-}
-
 pub(super) fn encode(report: &UnresolvedReport, program: &mapping::Mapping) -> Profile {
     let mut builder = Builder::default();
     // pprof requires the empty string at index zero.
     builder.text("");
-    let samples = ValueType { kind: builder.text("samples"), unit: builder.text("count") };
-    let cpu = ValueType { kind: builder.text("cpu"), unit: builder.text("nanoseconds") };
+    let samples = ValueType { ty: builder.text("samples"), unit: builder.text("count") };
+    let cpu = ValueType { ty: builder.text("cpu"), unit: builder.text("nanoseconds") };
     let period = 1_000_000_000 / i64::from(report.timing.frequency.max(1));
     let thread = builder.text("thread");
     let mut sample = Vec::with_capacity(report.data.len());
@@ -135,7 +35,7 @@ pub(super) fn encode(report: &UnresolvedReport, program: &mapping::Mapping) -> P
         sample.push(Sample {
             location_id,
             value: vec![count, count.saturating_mul(period)],
-            label: vec![Label { key: thread, str }],
+            label: vec![Label { key: thread, str, ..Label::default() }],
         });
     }
     let is_named =
@@ -147,11 +47,12 @@ pub(super) fn encode(report: &UnresolvedReport, program: &mapping::Mapping) -> P
         file_offset: program.file_offset,
         filename: builder.text(&program.path),
         has_functions: builder.locations.iter().any(is_named),
+        ..Mapping::default()
     };
     let nanos = |duration: std::time::Duration| i64::try_from(duration.as_nanos()).unwrap_or(0);
     let started = report.timing.start_time.duration_since(UNIX_EPOCH).unwrap_or_default();
     Profile {
-        sample_type: vec![samples, cpu],
+        sample_type: vec![samples, cpu.clone()],
         sample,
         mapping: vec![mapping],
         location: builder.locations,
@@ -161,6 +62,7 @@ pub(super) fn encode(report: &UnresolvedReport, program: &mapping::Mapping) -> P
         duration_nanos: nanos(report.timing.duration),
         period_type: Some(cpu),
         period,
+        ..Profile::default()
     }
 }
 
@@ -194,7 +96,7 @@ impl Builder {
         let functions = &mut self.functions;
         let function_id = *self.known_functions.entry((name, filename)).or_insert_with(|| {
             let id = next_id(functions.len());
-            functions.push(Function { id, name, system_name, filename });
+            functions.push(Function { id, name, system_name, filename, start_line: 0 });
             id
         });
         Some(Line { function_id, line: symbol.lineno().map_or(0, i64::from) })
@@ -210,7 +112,8 @@ impl Builder {
         backtrace::resolve(next, |symbol| line.extend(self.line(symbol)));
         let id = next_id(self.locations.len());
         let mapping_id = if program.addresses.contains(&address) { PROGRAM } else { 0 };
-        self.locations.push(Location { id, mapping_id, address: address as u64, line });
+        let location = Location { id, mapping_id, address: address as u64, line, is_folded: false };
+        self.locations.push(location);
         self.known_locations.insert(address, id);
         id
     }
