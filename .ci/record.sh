@@ -1,8 +1,10 @@
-# Tells `evidence`, which writes tests/results.md and docs/reference/evidence.md, what a step has tested.
+# Tells `results`, which writes the table of the release tier, what a step has tested.
 # shellcheck shell=bash
 
 # The steps that have a row in the results; none unless the tier release runs.
 recorded=()
+declare target
+results=$target/release-results.md
 own_version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)
 
 is_recorded() { [[ " ${recorded[*]} " == *" $1 "* ]]; } # STEP
@@ -10,7 +12,7 @@ is_recorded() { [[ " ${recorded[*]} " == *" $1 "* ]]; } # STEP
 tested_commit() {
   local commit changes
   commit=$(git rev-parse --verify HEAD) &&
-    changes=$(git status --porcelain -- . ':!docs/reference/evidence.md*' ':!tests/results.md*') || return 1
+    changes=$(git status --porcelain) || return 1
   say "${commit:0:8}${changes:+ modified}"
 }
 
@@ -32,5 +34,6 @@ record() { # STEP EXIT-CODE COMMIT LOG
   cgroups | e2e | operations | conditions | packages | newcomer | fips) programs="debug" ;;
   *) programs=$(sed -n 's/^PROGRAMS: //p' "$4" | tail -n 1) ;;
   esac
-  .ci/evidence --step "$1" --code "$2" --version "$own_version" --commit "$3" --programs "$programs" --log "$4" "${recorded[@]}"
+  .ci/results --table "$results" --step "$1" --code "$2" --source "$own_version $3" --programs "$programs" --log "$4" \
+    "${recorded[@]}"
 }

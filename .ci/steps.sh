@@ -3,6 +3,8 @@
 
 # The caller's folder for the logs of one run.
 declare run
+# The table of the release tier.
+declare results
 current=""
 # The process group of the steps in the background.
 background=""
@@ -14,7 +16,7 @@ check() { # COMMAND...
   has_failed=yes
 }
 
-# Adds to what tests/results.md lists as passed.
+# Adds to what the results of the release tier list as passed.
 evidence() { say "EVIDENCE: $*"; }
 
 # Like `check`, for a command whose output has nothing to count.
@@ -60,7 +62,7 @@ run_step() { # STEP
     code=1
   fi
   if is_recorded "$1" && ! record "$1" "$code" "$commit" "$log"; then
-    say "FAILED: the result cannot be written to tests/results.md" | tee --append "$log"
+    say "FAILED: the result cannot be written to $results" | tee --append "$log"
     code=1
   fi
   [[ $code == 0 ]] || outcome=FAILED

@@ -250,49 +250,22 @@ get_postgres() {
 
 profiles() { awk -v wanted="$1" '/^\[/ { is_profile = /^\[profile\./ } is_profile == wanted' "$2"; } # 1|0 MANIFEST
 
-# Builds the daemon of COMMIT, and the TOOLs, with its own crates unoptimised. Cargo tells two checkouts of a crate apart only by
-# their versions; if those differ, it shares this checkout's compiled dependencies.
-build_commit() { # FOLDER COMMIT TOOL...
-  local sources=$target/earlier names=(etcd "${@:3}")
-  local build_dir=${CARGO_BUILD_BUILD_DIR:-$target}
+# Builds the programs of COMMIT with its own crates unoptimised. With this checkout's lock file and profiles, it shares the
+# compiled dependencies. Cargo tells the two checkouts of our own crates apart by their versions.
+build_commit() { # FOLDER COMMIT
+  local sources=$target/earlier unoptimised
   rm -rf "$sources" && mkdir -p "$sources" && git archive "$2" | tar -xm -C "$sources" || return 1
-  if grep -qxF "$(grep -m 1 '^version = ' Cargo.toml)" "$sources/Cargo.toml"; then build_dir=$sources/target; fi
-  # With other profiles than ours, Cargo would compile the dependencies again.
-  { profiles 0 "$sources/Cargo.toml" && profiles 1 Cargo.toml; } >"$sources/manifest" && mv "$sources/manifest" "$sources/Cargo.toml" || return 1
-  local unoptimised
+  { profiles 0 "$sources/Cargo.toml" && profiles 1 Cargo.toml; } >"$sources/manifest" &&
+    mv "$sources/manifest" "$sources/Cargo.toml" && cp Cargo.lock "$sources" || return 1
   mapfile -t unoptimised < <(sed -n 's/^\(etcd[a-z-]*\) = { path = .*/--config=profile.dev.package.\1.opt-level=0/p' "$sources/Cargo.toml")
   env --chdir="$sources" ETCD_GIT_SHA="${2:0:12}" CARGO_INCREMENTAL=0 CARGO_TARGET_DIR="$sources/target" \
-    CARGO_BUILD_BUILD_DIR="$build_dir" cargo build --locked "${names[@]/#/--bin=}" "${unoptimised[@]}" \
+    CARGO_BUILD_BUILD_DIR="${CARGO_BUILD_BUILD_DIR:-$target}" cargo build --bins "${unoptimised[@]}" \
     --config profile.dev.package.etcd.opt-level=0 &&
-    install -D --strip --target-directory="$1" "${names[@]/#/$sources/target/debug/}" && rm -rf "$sources"
+    install -D --strip --target-directory="$1" "$sources"/target/debug/etcd{,ctl,utl} && rm -rf "$sources"
 }
 
-# The programs that one run has tested are the previous release of the next version, which then need not compile them.
-last_build=$cache/last-build
-program_sources=(src Cargo.toml Cargo.lock)
-source_hashes() { git rev-parse "${program_sources[@]/#/$1:}"; } # COMMIT
-keep_programs() {
-  [[ -z $(git status --porcelain -- "${program_sources[@]}") ]] || return 0
-  rm -rf "$last_build"
-  install -D --strip --target-directory="$last_build" "$target"/debug/etcd{,ctl,utl}
-  source_hashes HEAD >"$last_build/sources"
+get_release() { [[ -n ${ETCD_EARLIER_DIR:-} ]] || cached "$cache/release-$release_version" build_commit "$release_commit"; }
+use_release() {
+  need release "the programs of $release_version cannot be built; fetch Git's history, or set ETCD_EARLIER_DIR" || return 1
+  export ETCD_EARLIER_DIR=${ETCD_EARLIER_DIR:-$cache/release-$release_version}
 }
-copy_or_build_commit() { # FOLDER COMMIT TOOL...
-  if [[ $(cat "$last_build/sources" 2>/dev/null) == "$(source_hashes "$2")" ]]; then
-    install -D --target-directory="$1" "$last_build"/etcd{,ctl,utl}
-  else
-    build_commit "$@"
-  fi
-}
-
-get_release() { # FOLDER COMMIT TOOL...
-  [[ -z ${ETCD_EARLIER_DIR:-} ]] || return 0
-  local commit
-  commit=$(git rev-parse --verify "${EARLIER_COMMIT:-$2}") && cached "$1" copy_or_build_commit "$commit" "${@:3}"
-}
-get_previous_release() { get_release "$cache/release-previous" "$(previous_commit)" etcdctl; }
-get_oldest_release() { get_release "$cache/release-oldest" "$oldest_commit"; }
-get_early_trust_release() { cached "$cache/release-0.15.1" build_commit "${commit_of[0.15.1]}" etcdctl etcdutl; }
-get_unmarked_release() { cached "$cache/release-0.20.0" build_commit "${commit_of[0.20.0]}" etcdctl etcdutl; }
-get_early_chart_release() { cached "$cache/release-0.7.0" build_commit "${commit_of[0.7.0]}"; }
-get_auth_job_release() { cached "$cache/release-0.18.0" build_commit "${commit_of[0.18.0]}" etcdctl etcdutl; }

@@ -23,7 +23,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # The tests of upgrades build the previous release's daemon and packages.
+          # The tests of upgrades build the programs and packages of the release.
           fetch-depth: 0
           persist-credentials: false
       - name: Prepare the container
