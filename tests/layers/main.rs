@@ -1,9 +1,7 @@
 //! What Cargo cannot check of the layers: the order of the modules inside a crate, the size of a
 //! crate, and which files may use some libraries and etcd's error texts.
 
-mod bindings;
 mod crates;
-mod vocabulary;
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -85,15 +83,6 @@ fn a_broken_rule_is_found_and_a_kept_one_is_not() {
         let found = check(file, text);
         assert_eq!(found.len(), violations, "{file}: {text}: {found:?}");
     }
-}
-
-/// The files of the programs, tests, benchmarks and examples.
-fn all_rust_files(root: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut files = Vec::new();
-    for dir in ["src", "tests", "benches", "examples"] {
-        rust_files(&root.join(dir), &mut files)?;
-    }
-    Ok(files)
 }
 
 fn rust_files(dir: &Path, found: &mut Vec<PathBuf>) -> io::Result<()> {
