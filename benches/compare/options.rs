@@ -59,7 +59,7 @@ usage: cargo bench --bench compare -- [OPTIONS]
   --quick            everything once, short, small and by mutual TLS: that it runs, not how fast
   --markdown FILE    rewrite the sections of this page that the run measures, and its chart; the
                      full tables go to standard output
-  --missed FILE      with --markdown, list the missed targets of those sections in this page
+  --missed FILE      write the missed targets to this file, such as target/missed-targets.md
   --results FILE     append each result to this file as soon as it is known
   --replay FILE      measure nothing, and report the results in this file";
 
@@ -255,9 +255,6 @@ impl Options {
                     options.given.extend(given.map(quoted));
                 }
             }
-        }
-        if options.missed.is_some() && options.markdown.is_none() {
-            return Err("--missed needs --markdown".to_owned());
         }
         options.sets = sets.unwrap_or(options.sets);
         let dir = std::env::var("ETCD_REFERENCE_DIR").unwrap_or_default();

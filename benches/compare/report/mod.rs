@@ -12,7 +12,6 @@ use crate::options::Options;
 use crate::program::Program;
 use crate::report::targets::{Verdict, verdicts};
 use crate::results::{Results, Run};
-use crate::workloads::Set;
 
 const MARK: &str = "<!-- The benchmark writes the rest of this section. -->\n";
 
@@ -33,7 +32,7 @@ pub(crate) fn options(options: &Options, rivals: &[Program]) -> String {
     words.join(" ")
 }
 
-/// Prints the targets, and writes the summary if `--markdown` is given.
+/// Prints the targets, and writes the files that `--missed` and `--markdown` name.
 pub(crate) fn finish(results: &Results, options: &Options) -> Result<(), Error> {
     let verdicts = verdicts(&results.rows);
     println!(
@@ -43,6 +42,10 @@ pub(crate) fn finish(results: &Results, options: &Options) -> Result<(), Error> 
     );
     for verdict in &verdicts {
         println!("{} {} |", cells(verdict), if verdict.kept { "kept" } else { "**missed**" });
+    }
+    if let Some(file) = &options.missed {
+        std::fs::write(file, format!("# Missed targets\n{}", missed(&verdicts)))?;
+        println!("written: {}", file.display());
     }
     let Some(file) = &options.markdown else { return Ok(()) };
     let mut text = std::fs::read_to_string(file).unwrap_or_else(|_| "# Benchmarks\n".to_owned());
@@ -61,10 +64,6 @@ pub(crate) fn finish(results: &Results, options: &Options) -> Result<(), Error> 
         }
         let section = run.clone() + &page::tables(set, tables, &own);
         text = with_section(&text, heading, &section);
-        if let Some(list) = &options.missed {
-            let old = std::fs::read_to_string(list).unwrap_or_default();
-            std::fs::write(list, with_section(&old, heading, &missed(set, &verdicts)))?;
-        }
     }
     std::fs::write(file.with_extension("svg"), plot::draw(&text))?;
     std::fs::write(file, text)?;
@@ -76,9 +75,9 @@ fn cells(verdict: &Verdict) -> String {
     format!("| {} | {} | {} |", verdict.what, verdict.wanted, verdict.measured)
 }
 
-/// The table of the targets of `set` that are missed.
-fn missed(set: Set, verdicts: &[Verdict]) -> String {
-    let missed = verdicts.iter().filter(|verdict| verdict.set == set && !verdict.kept);
+/// The table of the targets that are missed.
+fn missed(verdicts: &[Verdict]) -> String {
+    let missed = verdicts.iter().filter(|verdict| !verdict.kept);
     let lines: String = missed.map(|verdict| cells(verdict) + "\n").collect();
     if lines.is_empty() {
         return "\nNo measured target is missed.\n".to_owned();

@@ -1,9 +1,9 @@
 //! The performance targets, and their evaluation against a run.
 
 use crate::figures::{Figure, Row, Subject};
+use crate::workloads::ECHO;
 use crate::workloads::ordinary::{IDLE, LOAD};
 use crate::workloads::steady::STEADY;
-use crate::workloads::{ECHO, Set};
 
 /// The limit for a figure.
 #[derive(Clone, Copy, Debug)]
@@ -154,7 +154,6 @@ const TARGETS: &[(&str, Option<usize>, Figure, Bound)] = &[
 
 /// A target and the measured value.
 pub(crate) struct Verdict {
-    pub(crate) set: Set,
     /// The row's title and the figure's name.
     pub(crate) what: String,
     pub(crate) wanted: String,
@@ -168,11 +167,11 @@ pub(crate) fn verdicts(rows: &[Row]) -> Vec<Verdict> {
     let echo = rows.iter().find(|row| row.subject.name == ECHO && row.subject.in_flight > 1);
     let mut verdicts: Vec<Verdict> = Vec::new();
     for row in rows.iter().filter(|row| row.subject.wire == "mutual TLS") {
-        let Subject { set, name, in_flight, .. } = &row.subject;
+        let Subject { name, in_flight, .. } = &row.subject;
         if row.errors().pop().flatten().is_some() {
             let wanted = "succeeds".to_owned();
             let measured = "failed".to_owned();
-            verdicts.push(Verdict { set: *set, what: row.title(), wanted, measured, kept: false });
+            verdicts.push(Verdict { what: row.title(), wanted, measured, kept: false });
             continue;
         }
         let targets = TARGETS.iter().filter(|(prefix, count, figure, _)| {
@@ -210,5 +209,5 @@ fn judge(row: &Row, figure: Figure, bound: Bound, echo: Option<&Row>) -> Option<
         }
     };
     let what = format!("{}: {}", row.title(), figure.name());
-    Some(Verdict { set: row.subject.set, what, wanted, measured, kept })
+    Some(Verdict { what, wanted, measured, kept })
 }
