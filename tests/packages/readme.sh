@@ -59,8 +59,7 @@ read_manual() {
   name_install_line readme-apt 'apt-get install \./'
   check_build_lines
 
-  mkdir "$blocks"/{cluster,tutorial,host}
-  mv "$blocks"/all/docs-deploy-cluster.md/*-db? "$blocks/cluster/"
+  mkdir "$blocks"/{tutorial,host}
   mv "$blocks"/all/docs-tutorial.md/*-db? "$blocks/tutorial/"
   for page in "$blocks"/all/*; do
     compgen -G "$page/*-host" >/dev/null || continue

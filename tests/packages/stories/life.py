@@ -2,7 +2,6 @@
 
 import re
 import shlex
-from pathlib import Path
 
 from holders import revoke_behind_proxies
 from hosts import Failure, eventually, power_off, power_on, require
@@ -32,20 +31,19 @@ def one_node_with_data(lab: Lab, ttl: str = "90d") -> list[Machine]:
     return hosts
 
 
-def host_of(lab: Lab, file: Path) -> Machine:
-    return lab[int(file.name[-1])]
-
-
 @chapter
 def five_commands(lab: Lab) -> None:
     db1, db2, db3 = lab.three()
-    files = sorted(block("cluster").iterdir())
+    forms_cluster = re.compile(r"etcd init|--role member|etcd join --now")
+    files = [file for file in sorted(block("tutorial").iterdir()) if forms_cluster.search(file.read_text())]
     commands = "".join(file.read_text() for file in files).splitlines()
     require(len(commands) == 5, f"the manual has not five commands: {commands}")
     db1.fails("etcd cert token create --role member --name db2", "etcd init --address")
     printed = ""
-    for file in files:
-        printed = host_of(lab, file).play(f"cluster/{file.name}", token_in(printed) if "etcd1." in printed else "")
+    # Unlike in the tutorial, db1 has data already, and the second token comes from the new issuer on db2.
+    for host, file in zip((db1, db1, db2, db2, db3), files, strict=True):
+        token = token_in(printed) if "etcd1." in printed else ""
+        printed = host.play(f"tutorial/{file.name}", token, compared=False)
     # The last command has waited for this.
     db1.has_voters(3)
     lab.is_whole(db1, db2, db3)

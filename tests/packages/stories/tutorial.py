@@ -5,7 +5,7 @@ from pathlib import Path
 
 from hosts import eventually, require
 from lab import Lab, Machine, block, chapter, copy, keep_transcript
-from life import ROOT_KEY, host_of
+from life import ROOT_KEY
 from setups import token_in
 
 # A reader pauses between steps. The test instead repeats the idempotent blocks until the hosts have caught up.
@@ -19,6 +19,10 @@ REPEATED = {
     " put ": "*",
     " get ": "*",
 }
+
+
+def host_of(lab: Lab, file: Path) -> Machine:
+    return lab[int(file.name[-1])]
 
 
 def block_prints(host: Machine, file: Path, pattern: str) -> None:
