@@ -197,14 +197,21 @@ fn describe(token: &Token, record: &Record, installation: &Installation) -> Repo
     ));
     let now = if installation.is_packaged() && role == Role::Member { " --now" } else { "" };
     let start = Advice::StartIssuer { listen: None }.instruction(installation);
-    report.note_next(&[
-        format!("enter the token on the new machine:  {}{now}", CertTask::Join.without_dir()),
-        format!(
-            "the issuer must be reachable from the new machine at {}; if the issuer is not \
-             running, {start}",
-            urls.join(", ")
-        ),
-    ]);
+    let join = CertTask::Join.without_dir();
+    let mut next = vec![format!("enter the token on the new machine:  {join}{now}")];
+    if role == Role::Member {
+        next.push(format!(
+            "or, to replace or repair an existing member {:?}:  {}",
+            record.name,
+            CertTask::Rejoin { force: false }.without_dir()
+        ));
+    }
+    next.push(format!(
+        "the issuer must be reachable from the new machine at {}; if the issuer is not running, \
+         {start}",
+        urls.join(", ")
+    ));
+    report.note_next(&next);
     report
 }
 

@@ -140,6 +140,18 @@ fn a_revoked_client_joins_again_as_the_refusal_advises() {
 }
 
 #[test]
+fn only_a_members_token_also_advises_rejoin() {
+    let certs = CertDir::new();
+    certs.run(&["init", "--name=m1", "--address=db1.example.org"]).good();
+    let advice = |role| certs.run(&["token", "create", role, "--name=m2"]).good().stderr;
+    let for_member = advice("--role=member");
+    assert!(for_member.contains("new machine:  etcd join"), "{for_member}");
+    assert!(for_member.contains("existing member \"m2\":  etcd rejoin -\n"), "{for_member}");
+    let for_client = advice("--role=client");
+    assert!(!for_client.contains("rejoin"), "{for_client}");
+}
+
+#[test]
 fn a_token_names_the_issuer_at_the_address_of_its_member() {
     let certs = CertDir::new();
     certs.run(&["init", "--name=m1", "--address=db1.example.org"]).good();
