@@ -313,7 +313,7 @@ PeerTLSInfo:
 # warns about such keys and changes the data directory to mode 0700. If true, etcd leaves the
 # directory unchanged. If false, as in the packaged service, etcd refuses to start with such
 # permissions.
-#allow-loose-modes: true
+#allow-loose-modes: null
 
 # Certificate directory created by `etcd cert`. By default, etcd then uses the client and peer
 # certificates in this directory, requires certificate authentication, and uses https URLs on

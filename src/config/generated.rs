@@ -34,8 +34,8 @@ fn manual() -> String {
 
 /// A setting's default and description, as two cells of a Markdown table row.
 fn cells(setting: &Setting) -> String {
-    let default =
-        if setting.default.is_empty() { String::new() } else { format!("`{}`", setting.default) };
+    let has_default = !setting.default.is_empty() && !setting.is_unset_distinct;
+    let default = if has_default { format!("`{}`", setting.default) } else { String::new() };
     let mut text = format!("{default} | {}", setting.help.replace('|', "\\|"));
     if let Kind::Choice(choices) = setting.kind {
         let _ = write!(text, " One of `{}`.", choices.join("`, `"));
@@ -85,6 +85,7 @@ fn yaml_default(setting: &Setting) -> String {
     // Unquoted, YAML 1.1 would read a default such as `1` or `off` as a number or a boolean.
     let is_ambiguous = is_text && (default.parse::<f64>().is_ok() || default == "off");
     match setting.kind {
+        _ if setting.is_unset_distinct => "null".to_owned(),
         _ if default.contains('"') => format!("'{default}'"),
         Kind::List if default != "*" => format!("[{default}]"),
         _ if is_ambiguous || matches!(default, "" | "*") => format!("\"{default}\""),

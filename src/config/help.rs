@@ -24,7 +24,7 @@ pub fn help() -> String {
         let _ = writeln!(out, "\n{title}:");
         for flag in flags {
             let value = match flag.kind {
-                Kind::Bool if flag.default == "false" => String::new(),
+                Kind::Bool if flag.default == "false" || flag.is_unset_distinct => String::new(),
                 Kind::Bool => format!("={}", flag.default),
                 _ => format!(" '{}'", flag.default),
             };

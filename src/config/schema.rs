@@ -159,6 +159,8 @@ pub(crate) struct Setting {
     pub(super) no_effect: Option<&'static str>,
     /// Whether the help, the completion and the manual leave the setting out.
     pub(super) is_hidden: bool,
+    /// Whether leaving the setting unset differs from every value, so that no default is shown.
+    pub(super) is_unset_distinct: bool,
     /// Older names of the setting, accepted as flag, environment variable and YAML key.
     pub(super) aliases: &'static [&'static str],
     /// The setting's key paths in the YAML file; `None` if its name is its key.
@@ -176,6 +178,7 @@ impl Setting {
             topic,
             no_effect: None,
             is_hidden: false,
+            is_unset_distinct: false,
             aliases: &[],
             file_keys: None,
         }
@@ -191,6 +194,10 @@ impl Setting {
 
     pub(super) const fn hidden(self) -> Self {
         Self { is_hidden: true, ..self }
+    }
+
+    pub(super) const fn unset_is_distinct(self) -> Self {
+        Self { is_unset_distinct: true, ..self }
     }
 
     /// Whether this is a flag that has an effect, and is offered to operators.

@@ -163,7 +163,7 @@ settings! {
         /// etcd warns about such keys and changes the data directory to mode 0700. If true, etcd
         /// leaves the directory unchanged. If false, as in the packaged service, etcd refuses to
         /// start with such permissions.
-        loose_keys: bool = Bool("allow-loose-modes", "true") as ALLOW_LOOSE_MODES;
+        loose_keys: bool = Bool("allow-loose-modes", "true").unset_is_distinct() as ALLOW_LOOSE_MODES;
     }
 }
 

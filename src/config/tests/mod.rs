@@ -384,8 +384,10 @@ fn the_sample_file_is_valid_and_shows_the_defaults() {
     for setting in settings::all().filter(|setting| setting.no_effect.is_none()) {
         let in_file = !setting.is_gate() && setting.paths().next().is_some();
         let name = setting.name;
-        assert!(!in_file || keys.contains(&name) != setting.is_hidden, "{name} in the sample");
+        let has_value = !setting.is_hidden && !setting.is_unset_distinct;
+        assert!(!in_file || keys.contains(&name) == has_value, "{name} in the sample");
     }
+    assert!(!keys.contains(&"allow-loose-modes"), "any value changes what etcd does");
 }
 
 #[test]
