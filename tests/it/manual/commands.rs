@@ -25,8 +25,19 @@ fn descriptions(binary: &str) -> BTreeMap<String, String> {
     entries.collect()
 }
 
+/// The description of a command of `etcdctl` that the completion leaves out, from its own help.
+fn hidden_description(name: &str) -> String {
+    let mut command = Command::new(Kind::Ours.program("etcdctl"));
+    let help = stdout_of(command.env_clear().args([name, "--help"]));
+    let prefix = format!("\t{name} - ");
+    help.lines().find_map(|line| line.strip_prefix(prefix.as_str())).unwrap().to_owned()
+}
+
 fn section(binary: &str) -> String {
-    let commands = descriptions(binary);
+    let mut commands = descriptions(binary);
+    if binary == "etcdctl" {
+        commands.insert("etcdctl man".to_owned(), hidden_description("man"));
+    }
     assert!(commands.len() > 15, "{commands:?}");
     let mut table = format!("\n## {binary}\n\n| Command | Description |\n|---|---|\n");
     for (name, description) in &commands {

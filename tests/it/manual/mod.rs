@@ -276,6 +276,18 @@ fn every_link_leads_somewhere() {
     assert!(errors.is_empty(), "{errors:#?}");
 }
 
+#[test]
+fn the_package_reference_names_every_unit() {
+    let page = fs::read_to_string(Path::new(SOURCE).join("docs/reference/packages.md")).unwrap();
+    let units = ["service", "timer", "path", "socket"]
+        .map(|extension| files(&Path::new(SOURCE).join("systemd"), extension))
+        .concat();
+    assert!(units.len() > 10, "{units:?}");
+    let names = units.iter().map(|unit| format!("`{}`", unit.file_name().unwrap().display()));
+    let missing: Vec<String> = names.filter(|name| !page.contains(name)).collect();
+    assert!(missing.is_empty(), "{missing:?}");
+}
+
 /// Appends all Rust files below `dir` to `text`.
 pub(crate) fn sources(dir: &Path, text: &mut String) {
     text.extend(files(dir, "rs").into_iter().map(|path| fs::read_to_string(path).unwrap()));
