@@ -101,7 +101,7 @@ pub fn unknown_service(service: &str) -> Status {
 }
 
 pub fn unknown_method(service: &str, method: &str) -> Status {
-    Status::unimplemented(format!("unknown method {method} for service {service}"))
+    Status::unimplemented(format!("{} {method} for service {service}", Phrase::UnknownMethod))
 }
 
 pub(crate) fn malformed_method(path: &str) -> Status {

@@ -16,6 +16,8 @@ pub enum Phrase {
     TryAgain,
     /// grpc-go's words for a call of a service that the server lacks entirely.
     UnknownService,
+    /// Its words for a method that is missing from a service.
+    UnknownMethod,
 
     // `etcd join` and `etcd rejoin` look for these in the status line of the service.
     Serving,
@@ -39,6 +41,7 @@ impl Phrase {
             Self::PrefixQuota => "prefix quota exceeded",
             Self::TryAgain => "try again",
             Self::UnknownService => "unknown service",
+            Self::UnknownMethod => "unknown method",
             Self::Serving => "serving",
             Self::ServingAsLearner => "serving as learner",
             Self::ReadyToConvert => "ready to convert",
@@ -59,6 +62,7 @@ impl Phrase {
             }
             Self::TryAgain => message.ends_with(words),
             Self::UnknownService
+            | Self::UnknownMethod
             | Self::Serving
             | Self::ServingAsLearner
             | Self::ReadyToConvert

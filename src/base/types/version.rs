@@ -16,6 +16,13 @@ pub const MIN_CLUSTER: &str = "3.0.0";
 pub const IMPLEMENTATION: &str = "etcd in Rust";
 /// This implementation's own version.
 pub const OURS: &str = env!("CARGO_PKG_VERSION");
+/// The oldest release of this implementation whose programs this one works with.
+pub const OLDEST: &str = "1.0.2";
+
+/// The refusal of a `program`, such as "the issuer", that is older than [`OLDEST`].
+pub fn too_old(program: &str) -> String {
+    format!("{program} is older than release {OLDEST}; upgrade it to {OLDEST} first")
+}
 
 static COMMIT: OnceLock<&str> = OnceLock::new();
 
