@@ -11,7 +11,7 @@
 //! | `verify` | does not verify manifests, names no damaged file | `keyspaces/N/{current,vN,tables}`, error variants |
 //! | `foreign` | fails on unexpected names, or deletes the files | the names of its files, and which others it ignores |
 //! | `stored_options` | ignores new options for an existing keyspace | the keys and values of options in `keyspaces/0` |
-//! | `block_cache` | caches the blocks of all keyspaces or of none | the number of its cache's shards, and what a shard refuses |
+//! | `block_cache` | caches the blocks of all keyspaces or of none | the number of `quick_cache`'s shards, and what a shard refuses |
 //! | `write_stall` | can stall a commit for ever | its limits of 4 sealed memtables and 30 runs |
 //! | `pending_writes` | syncs under the locks that commits need | the public API only |
 //! | `memtable_release` | frees memtables under those locks | `active_memtable` returns an `Arc` |
@@ -19,7 +19,8 @@
 //!
 //! # Upgrading fjall
 //!
-//! 1. Diff the sources of `fjall`, `lsm-tree` and `sfa` against the last column.
+//! 1. Diff the sources of `fjall`, `lsm-tree`, `sfa` and `quick_cache` against the last column.
+//!    `Cargo.toml` pins all four; this crate names the last two only for that.
 //! 2. Check the order of journal sync and flush that `engine/writing.rs` describes, the recovery
 //!    from a full disk in `engine/reopen.rs`, the writes to a memtable in `engine/journal_bypass/mod.rs`,
 //!    the sequence numbers that `engine/checksums/mod.rs` compares, that a database without threads
