@@ -1,26 +1,12 @@
-//! The DNS wire format (RFC 1035, section 4) of SRV and PTR queries and their responses.
-//!
-//! It is written here because the crate hickory-resolver would add forty dependencies.
+//! SRV and PTR queries, and their responses as Go's resolver judges them.
 
 use std::fmt;
 
-/// The record types SRV (RFC 2782) and PTR, and the class IN.
-pub(super) const SRV: u16 = 33;
-pub(super) const PTR: u16 = 12;
-const INTERNET: u16 = 1;
-const HEADER: usize = 12;
-/// The header bits QR, TC and RD (RFC 1035, section 4.1.1).
-const IS_RESPONSE: u16 = 0x8000;
-const TRUNCATED: u16 = 0x0200;
-const RECURSION_DESIRED: u16 = 0x0100;
-/// The header bits AA and RA. An empty response with neither is a lame referral.
-const IS_AUTHORITATIVE: u16 = 0x0400;
-const RECURSION_AVAILABLE: u16 = 0x0080;
-const CODE: u16 = 0x000f;
-const NO_SUCH_NAME: u16 = 3;
-/// Maximum lengths of a label and of a domain name (RFC 1035, section 2.3.4).
-const LABEL: usize = 63;
-const NAME: usize = 255;
+use simple_dns::rdata::RData;
+use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE, header_buffer};
+
+/// The length of the header, after which the question stands (RFC 1035, section 4.1.1).
+const HEADER_BYTES: usize = 12;
 
 /// The target of an SRV record (RFC 2782).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,162 +60,90 @@ impl fmt::Display for DnsError {
 
 #[cfg(any(test, feature = "testing"))]
 pub(super) fn question(id: u16, name: &str) -> Result<Vec<u8>, DnsError> {
-    question_for(SRV, id, name)
+    question_for(TYPE::SRV, id, name)
 }
 
 /// Encodes a query for the records of type `kind`.
-pub(super) fn question_for(kind: u16, id: u16, name: &str) -> Result<Vec<u8>, DnsError> {
-    let mut out = Vec::with_capacity(HEADER + name.len() + 6);
-    for word in [id, RECURSION_DESIRED, 1, 0, 0, 0] {
-        out.extend(word.to_be_bytes());
-    }
-    for label in name.trim_end_matches('.').split('.') {
-        let length = u8::try_from(label.len()).map_err(|_| DnsError::Name)?;
-        if label.is_empty() || label.len() > LABEL {
-            return Err(DnsError::Name);
-        }
-        out.push(length);
-        out.extend(label.as_bytes());
-    }
-    out.push(0);
-    if out.len() - HEADER > NAME {
+pub(super) fn question_for(kind: TYPE, id: u16, name: &str) -> Result<Vec<u8>, DnsError> {
+    // simple-dns would skip an empty label, and so ask for another name.
+    if name.trim_end_matches('.').split('.').any(str::is_empty) {
         return Err(DnsError::Name);
     }
-    out.extend([kind, INTERNET].iter().flat_map(|word| word.to_be_bytes()));
-    Ok(out)
+    let name = Name::new(name).map_err(|_| DnsError::Name)?;
+    let mut query = Packet::new_query(id);
+    query.set_flags(PacketFlag::RECURSION_DESIRED);
+    query.questions.push(Question::new(name, kind.into(), CLASS::IN.into(), false));
+    query.build_bytes_vec().map_err(|_| DnsError::Name)
 }
 
 /// Parses the response to `question`. A response without matching records is `NoSuchHost`.
 pub(super) fn response(question: &[u8], bytes: &[u8]) -> Result<Response, DnsError> {
-    if bytes.len() < HEADER || bytes.get(..2) != question.get(..2) {
+    // The header comes first, because a truncated or failed response may end inside a record.
+    if !belongs_to(question, bytes) {
         return Err(DnsError::Unrelated);
     }
-    let mut reader = Reader { bytes, at: 2 };
-    let flags = reader.word()?;
-    let questions = reader.word()?;
-    let answers = reader.word()?;
-    let _authorities = reader.word()?;
-    let additionals = reader.word()?;
-    // Error responses may omit the question section.
-    if flags & IS_RESPONSE == 0 || (questions > 0 && !repeats(question, bytes)) {
-        return Err(DnsError::Unrelated);
-    }
-    if flags & TRUNCATED != 0 {
+    if has_flag(bytes, PacketFlag::TRUNCATION) {
         return Ok(Response::Truncated);
     }
-    match flags & CODE {
-        0 => {}
-        NO_SUCH_NAME => return Err(DnsError::NoSuchHost),
+    match header_buffer::rcode(bytes) {
+        Ok(RCODE::NoError) => {}
+        Ok(RCODE::NameError) => return Err(DnsError::NoSuchHost),
         _ => return Err(DnsError::Refused),
     }
-    if answers == 0 && additionals == 0 && flags & (IS_AUTHORITATIVE | RECURSION_AVAILABLE) == 0 {
+    let query = Packet::parse(question).map_err(|_| DnsError::Name)?;
+    let packet = Packet::parse(bytes).map_err(|_| DnsError::Malformed)?;
+    let is_empty = packet.answers.is_empty() && packet.additional_records.is_empty();
+    let is_conclusive = packet.has_flags(PacketFlag::AUTHORITATIVE_ANSWER)
+        || packet.has_flags(PacketFlag::RECURSION_AVAILABLE);
+    if is_empty && !is_conclusive {
         return Err(DnsError::LameReferral);
     }
-    for _ in 0..questions {
-        reader.name()?;
-        reader.skip(4)?;
-    }
-    let queried_type = Reader { bytes: question, at: question.len().saturating_sub(4) }.word()?;
     let mut services = Vec::new();
-    for _ in 0..answers {
-        services.extend(reader.record(queried_type)?);
+    for record in &packet.answers {
+        // Others, such as the CNAME records that lead to these, are skipped.
+        let is_wanted = |wanted: &Question<'_>| {
+            record.match_qtype(wanted.qtype) && record.match_qclass(wanted.qclass)
+        };
+        if query.questions.iter().any(is_wanted) {
+            services.push(service(&record.rdata)?);
+        }
     }
+    // The target "." means that the service is not available (RFC 2782).
+    services.retain(|service| !service.host.is_empty());
     if services.is_empty() { Err(DnsError::NoSuchHost) } else { Ok(Response::Services(services)) }
 }
 
-/// Whether a response repeats the name, type and class of `question`; servers may change the case
-/// of the name.
-fn repeats(question: &[u8], response: &[u8]) -> bool {
-    let both = question.get(HEADER..).zip(response.get(HEADER..question.len()));
-    both.is_some_and(|(sent, repeated)| sent.eq_ignore_ascii_case(repeated))
+/// Whether `bytes` is a response with the ID of `question` that repeats its name, type and class.
+/// Servers may change the case of the name, and an error response may omit the question.
+fn belongs_to(question: &[u8], bytes: &[u8]) -> bool {
+    let has_same_id = header_buffer::id(bytes).ok() == header_buffer::id(question).ok();
+    let omits_question = header_buffer::questions(bytes).is_ok_and(|count| count == 0);
+    let both = question.get(HEADER_BYTES..).zip(bytes.get(HEADER_BYTES..question.len()));
+    let repeats_question = both.is_some_and(|(sent, repeated)| sent.eq_ignore_ascii_case(repeated));
+    has_same_id && has_flag(bytes, PacketFlag::RESPONSE) && (omits_question || repeats_question)
 }
 
-struct Reader<'a> {
-    bytes: &'a [u8],
-    at: usize,
+fn has_flag(bytes: &[u8], flag: PacketFlag) -> bool {
+    header_buffer::has_flags(bytes, flag).unwrap_or(false)
 }
 
-impl Reader<'_> {
-    fn byte(&mut self) -> Result<u8, DnsError> {
-        let byte = self.bytes.get(self.at).copied().ok_or(DnsError::Malformed)?;
-        self.at += 1;
-        Ok(byte)
-    }
-
-    fn word(&mut self) -> Result<u16, DnsError> {
-        Ok(u16::from_be_bytes([self.byte()?, self.byte()?]))
-    }
-
-    fn skip(&mut self, count: usize) -> Result<(), DnsError> {
-        self.at += count;
-        if self.at > self.bytes.len() { Err(DnsError::Malformed) } else { Ok(()) }
-    }
-
-    /// Reads a resource record; `None` if it has another type, such as CNAME. Of a PTR record only
-    /// `host` is set.
-    fn record(&mut self, queried_type: u16) -> Result<Option<Service>, DnsError> {
-        self.name()?;
-        let kind = (self.word()?, self.word()?);
-        self.skip(4)?;
-        let end = usize::from(self.word()?) + self.at;
-        let service = if kind == (queried_type, INTERNET) {
-            let (priority, weight, port) = if queried_type == SRV {
-                (self.word()?, self.word()?, self.word()?)
-            } else {
-                (0, 0, 0)
-            };
-            let host = self.name()?;
-            // The target "." means that the service is not available (RFC 2782).
-            (!host.is_empty()).then_some(Service { priority, weight, host, port })
-        } else {
-            None
-        };
-        self.at = end;
-        if end > self.bytes.len() { Err(DnsError::Malformed) } else { Ok(service) }
-    }
-
-    /// Reads a domain name, following compression pointers (RFC 1035, section 4.1.4).
-    fn name(&mut self) -> Result<String, DnsError> {
-        let mut name = String::new();
-        // The offset after the first compression pointer, where parsing continues.
-        let mut behind = None;
-        // Each pointer must lead further back, which rules out loops.
-        let mut lowest = self.at;
-        loop {
-            let length = usize::from(self.byte()?);
-            match length {
-                0 => break,
-                1..=LABEL => {
-                    let label =
-                        self.bytes.get(self.at..self.at + length).ok_or(DnsError::Malformed)?;
-                    self.at += length;
-                    push(&mut name, label)?;
-                }
-                0xc0.. => {
-                    let target = ((length & 0x3f) << 8) | usize::from(self.byte()?);
-                    behind = behind.or(Some(self.at));
-                    if target >= lowest {
-                        return Err(DnsError::Malformed);
-                    }
-                    lowest = target;
-                    self.at = target;
-                }
-                _ => return Err(DnsError::Malformed),
-            }
-        }
-        self.at = behind.unwrap_or(self.at);
-        Ok(name)
+/// Of a PTR record only `host` is set.
+fn service(data: &RData<'_>) -> Result<Service, DnsError> {
+    match data {
+        RData::SRV(record) => Ok(Service {
+            priority: record.priority,
+            weight: record.weight,
+            host: host(&record.target)?,
+            port: record.port,
+        }),
+        RData::PTR(record) => Ok(Service { priority: 0, weight: 0, host: host(record)?, port: 0 }),
+        _ => Err(DnsError::Malformed),
     }
 }
 
-/// Appends a label to a host name; rejects characters that host names cannot have.
-fn push(name: &mut String, label: &[u8]) -> Result<(), DnsError> {
-    let fits = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
-    let text = std::str::from_utf8(label).ok().filter(|_| label.iter().all(fits));
-    let text = text.filter(|text| name.len() + text.len() < NAME).ok_or(DnsError::Malformed)?;
-    if !name.is_empty() {
-        name.push('.');
-    }
-    name.push_str(text);
-    Ok(())
+/// Rejects characters that host names cannot have. Like Go, it allows underscores.
+fn host(name: &Name<'_>) -> Result<String, DnsError> {
+    let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+    let is_valid = name.as_bytes().flatten().all(is_allowed);
+    is_valid.then(|| name.to_string()).ok_or(DnsError::Malformed)
 }

@@ -12,12 +12,13 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::path::Path;
 use std::time::Duration;
 
+use simple_dns::TYPE;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 
 use super::random;
 pub use message::Service;
-use message::{DnsError, PTR, Response, SRV};
+use message::{DnsError, Response};
 
 /// glibc's upper limits for the options `timeout` and `ndots`.
 const MAX_SECONDS: u64 = 30;
@@ -171,7 +172,7 @@ impl Resolver {
     async fn look_up(&self, name: &str) -> Result<Vec<Service>, LookupError> {
         let mut failure = (DnsError::NoSuchHost, None);
         for candidate in self.candidates(name) {
-            match self.records(SRV, &candidate).await {
+            match self.records(TYPE::SRV, &candidate).await {
                 Ok(services) => return Ok(services),
                 // NXDOMAIN for one candidate must not hide a transient failure of another.
                 Err(next) if is_final(&failure.0) => failure = next,
@@ -184,7 +185,7 @@ impl Resolver {
 
     /// Looks up the PTR records of an address.
     pub(super) async fn names_of(&self, address: IpAddr) -> Result<Vec<String>, String> {
-        match self.records(PTR, &reverse_name(address)).await {
+        match self.records(TYPE::PTR, &reverse_name(address)).await {
             Ok(records) => Ok(records.into_iter().map(|record| record.host).collect()),
             Err((error, _)) => Err(format!("lookup {address}: {error}")),
         }
@@ -193,7 +194,7 @@ impl Resolver {
     /// Queries the servers in turn for the records of a fully qualified name.
     async fn records(
         &self,
-        kind: u16,
+        kind: TYPE,
         name: &str,
     ) -> Result<Vec<Service>, (DnsError, Option<SocketAddr>)> {
         let mut last = (DnsError::Timeout, None);
@@ -214,7 +215,7 @@ impl Resolver {
 
     async fn query(
         &self,
-        kind: u16,
+        kind: TYPE,
         name: &str,
         server: SocketAddr,
     ) -> Result<Vec<Service>, DnsError> {

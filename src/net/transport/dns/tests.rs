@@ -59,6 +59,41 @@ fn responses_with_compressed_names_are_parsed() {
 }
 
 #[test]
+fn a_host_name_may_have_underscores_but_no_other_punctuation() {
+    let question = message::question_for(TYPE::PTR, 7, NAME).unwrap();
+    let hosts = |name: &[u8]| services(&question, &reply(&question, 0x8180, &[(12, name)]));
+    assert_eq!(hosts(b"\x04db_1\x01x\0").unwrap(), ["0 db_1.x:0"]);
+    for name in [b"\x03a.b\0", b"\x03a/b\0", b"\x03a\xffb\0"] {
+        assert_eq!(hosts(name), Err(DnsError::Malformed));
+    }
+}
+
+#[test]
+fn a_truncated_response_may_end_inside_a_record() {
+    let question = message::question(7, NAME).unwrap();
+    let bytes = reply(&question, 0x8380, &[(33, &record(1, 2379, "a"))]);
+    assert_eq!(message::response(&question, &bytes[..bytes.len() - 3]), Ok(Response::Truncated));
+}
+
+/// simple-dns also parses the records that we skip, and a panic there would end the process.
+#[test]
+fn a_damaged_record_of_any_type_is_skipped_or_malformed() {
+    let question = message::question(7, NAME).unwrap();
+    let wanted = record(1, 2379, "a");
+    for kind in (0..300).chain([32768, 32769]).filter(|kind| *kind != 33) {
+        for byte in [0, 1, 0x3f, 0xc0, 0xff] {
+            for length in 0..40 {
+                let bytes = reply(&question, 0x8180, &[(kind, &vec![byte; length]), (33, &wanted)]);
+                match services(&question, &bytes) {
+                    Ok(found) => assert_eq!(found, ["1 a.example.org:2379"]),
+                    Err(error) => assert_eq!(error, DnsError::Malformed),
+                }
+            }
+        }
+    }
+}
+
+#[test]
 fn failures_are_classified() {
     let question = message::question(7, NAME).unwrap();
     let none = [0, 1, 0, 5, 0, 80, 0];
