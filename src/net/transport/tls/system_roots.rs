@@ -1,9 +1,10 @@
 //! Loads trust anchors from the operating system or from a configured CA file.
 
-use std::ffi::OsString;
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
+
+use rustls::pki_types::CertificateDer;
+use rustls_native_certs::{load_certs_from_paths, load_native_certs};
 
 use super::chain::Roots;
 use super::pem;
@@ -11,51 +12,29 @@ use crate::transport::error::TlsError;
 use etcd_base::types::certificate::CertificateInfo;
 use etcd_base::types::hex::hex;
 
-/// The CA bundles of Debian and Alpine, Red Hat and CentOS, and SUSE.
-const BUNDLES: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
-    "/etc/ssl/ca-bundle.pem",
-];
-/// Directories with one file per CA.
-const DIRS: [&str; 2] = ["/etc/ssl/certs", "/etc/pki/tls/certs"];
+/// Where Debian, Alpine, Red Hat and SUSE have the system's CAs, or a link to them.
+const SYSTEM_DIR: &str = "/etc/ssl/certs";
 
-/// The system's CAs as Go finds them: a bundle or `SSL_CERT_FILE`, plus the CA directories or
-/// `SSL_CERT_DIR`. Entries that webpki cannot parse are skipped, because bundles always hold a few
-/// old ones.
+/// The system's CAs, and those of `SSL_CERT_FILE` and `SSL_CERT_DIR`. As in Go, only both variables
+/// together replace the system's CAs; for rustls-native-certs either would.
 pub(crate) fn system() -> Result<Arc<Roots>, TlsError> {
-    let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
-    found(set("SSL_CERT_FILE"), set("SSL_CERT_DIR"))
+    let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    let is_replaced = is_set("SSL_CERT_FILE") && is_set("SSL_CERT_DIR");
+    usable(load_native_certs().certs, (!is_replaced).then_some(Path::new(SYSTEM_DIR)))
 }
 
-fn found(file: Option<OsString>, dirs: Option<OsString>) -> Result<Arc<Roots>, TlsError> {
-    let bundles =
-        file.map_or_else(|| BUNDLES.map(PathBuf::from).to_vec(), |file| vec![file.into()]);
-    let dirs = dirs.map_or_else(
-        || DIRS.map(PathBuf::from).to_vec(),
-        |dirs| std::env::split_paths(&dirs).collect(),
-    );
-    let bundle = bundles.into_iter().find(|path| path.is_file());
-    let singles = dirs.iter().flat_map(|dir| files(dir));
+/// The CAs among `certificates` and in `dir`. Unreadable files and entries that webpki cannot parse
+/// are skipped, because bundles always hold a few old ones.
+fn usable(
+    mut certificates: Vec<CertificateDer<'static>>,
+    dir: Option<&Path>,
+) -> Result<Arc<Roots>, TlsError> {
+    certificates.extend(load_certs_from_paths(None, dir).certs);
     let mut roots = Roots::default();
-    for path in bundle.into_iter().chain(singles) {
-        // Ignore files that hold no certificates.
-        for certificate in pem::certificates("system CA bundle", &path).unwrap_or_default() {
-            let _ = roots.add(&certificate);
-        }
+    for certificate in &certificates {
+        let _ = roots.add(certificate);
     }
     if roots.len() == 0 { Err(TlsError::NoRoots) } else { Ok(Arc::new(roots)) }
-}
-
-/// The files in a directory, without the hash symlinks that OpenSSL creates beside them.
-fn files(dir: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
-    let beside =
-        |path: &PathBuf| fs::read_link(path).is_ok_and(|target| target.components().count() == 1);
-    let mut files: Vec<_> = entries.filter(|path| path.is_file() && !beside(path)).collect();
-    files.sort_unstable();
-    files
 }
 
 /// The CAs in a configured file, where every certificate must be usable.
@@ -95,22 +74,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ssl_cert_file_and_ssl_cert_dir_select_the_system_cas() {
-        let home = tempfile::tempdir().unwrap();
-        let at = |name: &str| home.path().join(name);
-        for name in ["one", "two", "three"] {
-            let certificate = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap().cert;
-            fs::create_dir_all(at(name)).unwrap();
-            fs::write(at(name).join("ca.pem"), certificate.pem()).unwrap();
-            fs::write(at(name).join("notes"), "none").unwrap();
-            std::os::unix::fs::symlink("ca.pem", at(name).join("0a1b2c3d.0")).unwrap();
-        }
-        let both = std::env::join_paths([at("one"), at("two")]).unwrap();
-        let count = |file: &str, dirs| found(Some(at(file).into()), dirs).unwrap().len();
-        assert_eq!(count("three/ca.pem", Some(both.clone())), 3);
-        assert_eq!(count("one/ca.pem", Some(both.clone())), 2);
-        assert_eq!(count("missing", Some(both)), 2);
-        let nowhere = Some(at("nowhere").into());
-        assert!(matches!(found(nowhere.clone(), nowhere), Err(TlsError::NoRoots)));
+    fn the_cas_of_the_directory_are_added_once_and_unusable_ones_are_skipped() {
+        let dir = tempfile::tempdir().unwrap();
+        let [one, two] = ["one", "two"]
+            .map(|name| rcgen::generate_simple_self_signed([name.to_owned()]).unwrap().cert);
+        std::fs::write(dir.path().join("bundle.crt"), one.pem() + &two.pem()).unwrap();
+        std::fs::write(dir.path().join("notes"), "none").unwrap();
+        let named = vec![one.der().clone(), vec![0].into()];
+        assert_eq!(usable(named.clone(), None).unwrap().len(), 1);
+        assert_eq!(usable(named, Some(dir.path())).unwrap().len(), 2);
+        assert!(matches!(usable(vec![vec![0].into()], None), Err(TlsError::NoRoots)));
     }
 }
