@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use crate::{Installation, YamlLines, YamlValue, raw_text};
+use etcd_base::files::FileText;
 use etcd_config::{UnitSettings, yaml_value};
 
 /// The flag name of a setting, and its new value. `None` restores the default.
@@ -94,7 +95,7 @@ impl Editor<'_> {
 
     fn file_has(&self, name: &str) -> Result<bool, EditError> {
         let Some(file) = self.installation.launch.file() else { return Ok(false) };
-        Ok(YamlLines::of(&self.read(&PathBuf::from(file))?).has(name))
+        Ok(YamlLines::of(&self.read(&PathBuf::from(file), Syntax::Yaml)?).has(name))
     }
 
     fn flag(
@@ -104,7 +105,7 @@ impl Editor<'_> {
     ) -> Result<(), EditError> {
         let path = unit.command_file.as_ref().unwrap_or(&unit.service.unit);
         // The unit of CentOS passes variables on as flags.
-        if self.read(path)?.contains(&format!("${{{}}}", variable_name(name))) {
+        if self.read(path, Syntax::Unit)?.contains(&format!("${{{}}}", variable_name(name))) {
             let by_hand = || EditError::ByHand { name: name.to_owned(), path: path.clone() };
             return self.variable(unit, (name, Some(change.1.ok_or_else(by_hand)?)));
         }
@@ -152,12 +153,16 @@ impl Editor<'_> {
         files.rev().find(|path| path.is_file() && !launch.reads(&path.to_string_lossy()))
     }
 
-    fn read(&self, path: &Path) -> Result<String, EditError> {
+    /// A YAML file in UTF-16 becomes UTF-8. Every other file keeps its bytes.
+    fn read(&self, path: &Path, syntax: Syntax) -> Result<String, EditError> {
         if let Some(edit) = self.edits.iter().find(|edit| edit.path == path) {
             return Ok(edit.text.clone());
         }
         match etcd_base::files::read(path) {
-            Ok(bytes) => Ok(raw_text::decode(&bytes)),
+            Ok(bytes) => Ok(match (syntax, FileText::decode(&bytes).strict()) {
+                (Syntax::Yaml, Ok(text)) => raw_text::decode(text.as_bytes()),
+                _ => raw_text::decode(&bytes),
+            }),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
             Err(source) => Err(EditError::Read { path: path.to_owned(), source }),
         }
@@ -171,7 +176,7 @@ impl Editor<'_> {
         new_text: impl FnOnce(&str) -> Option<String>,
     ) -> Result<(), EditError> {
         let by_hand = || EditError::ByHand { name: name.to_owned(), path: path.to_owned() };
-        let text = new_text(&self.read(path)?).ok_or_else(by_hand)?;
+        let text = new_text(&self.read(path, syntax)?).ok_or_else(by_hand)?;
         // A new file would replace the link, and leave the operator's file as it is.
         if path.is_symlink() {
             return Err(by_hand());

@@ -3,6 +3,7 @@ use std::fs;
 use tempfile::TempDir;
 
 use crate::{Advice, Certificates, Installation};
+use etcd_base::files::saved_forms;
 use etcd_config::Launch;
 
 const QUOTA: &str = "quota-backend-bytes";
@@ -77,6 +78,16 @@ fn a_comment_in_another_encoding_stays_as_it_is() {
     fs::write(dir.path().join("etcd.conf"), GBK).unwrap();
     let edits = service(&dir).edits(&[(QUOTA, Some("7"))]).unwrap();
     assert_eq!(edits[0].contents(), [GBK, b"ETCD_QUOTA_BACKEND_BYTES=\"7\"\n"].concat());
+}
+
+#[test]
+fn a_yaml_file_is_edited_in_every_saved_form() {
+    let dir = install("ExecStart=/bin/etcd --config-file CONF", "");
+    for (form, bytes) in saved_forms("quota-backend-bytes: 1\nname: é\n") {
+        fs::write(dir.path().join("etcd.conf"), bytes).unwrap();
+        let edits = service(&dir).edits(&[(QUOTA, Some("7"))]).unwrap();
+        assert_eq!(edits[0].contents(), "quota-backend-bytes: 7\nname: é\n".as_bytes(), "{form}");
+    }
 }
 
 #[test]

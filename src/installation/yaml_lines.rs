@@ -31,6 +31,8 @@ pub struct YamlLines {
 }
 
 impl YamlLines {
+    /// A file that is edited as bytes, for the sake of a foreign comment, still has its byte order
+    /// mark.
     pub fn of(text: &str) -> Self {
         Self { lines: text.trim_start_matches('\u{feff}').lines().map(str::to_owned).collect() }
     }

@@ -8,14 +8,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use zeroize::Zeroizing;
 
-use etcd_base::args::password::trimmed_token;
-use etcd_base::files;
-use etcd_base::files::create_private;
+use etcd_base::files::{self, FileText, create_private};
 use etcd_config::KeySource;
 use etcd_storage::encryption::{Cipher, KEY_BYTES, KeyError, MasterKey, WrappedKey};
 
 /// Bytes that are read of a key file, which may be a device without an end.
-const MAX_FILE_BYTES: usize = 1024;
+const MAX_FILE_BYTES: u64 = 1024;
 /// The associated data of a wrapped data key.
 const CONTEXT: &[u8] = b"etcd data key";
 
@@ -27,11 +25,8 @@ pub(super) struct FileKey {
 impl FileKey {
     /// Reads the file of `source`. No error repeats what it holds.
     pub(super) fn read(path: &Path, source: &KeySource) -> Result<Self, String> {
-        // Reserved at once, so that growing leaves no copy of the key behind.
-        let mut text = Zeroizing::new(Vec::with_capacity(2 * MAX_FILE_BYTES));
-        let read =
-            files::open(path).and_then(|it| it.take(MAX_FILE_BYTES as u64).read_to_end(&mut text));
-        read.map_err(|error| {
+        let read = files::open(path).and_then(|file| FileText::read(file.take(MAX_FILE_BYTES)));
+        let text = read.map_err(|error| {
             let advice = match (error.kind(), source) {
                 (io::ErrorKind::PermissionDenied, _) => {
                     "make this process's user the owner of the key file"
@@ -47,8 +42,7 @@ impl FileKey {
             };
             format!("cannot read the master key ({error}): {advice}")
         })?;
-        let encoded = trimmed_token(std::str::from_utf8(&text).unwrap_or_default());
-        let key = STANDARD.decode(encoded).map(Zeroizing::new).ok();
+        let key = STANDARD.decode(text.lossy().trim()).map(Zeroizing::new).ok();
         let key = key.filter(|key| key.len() == KEY_BYTES).ok_or_else(|| {
             format!(
                 "the file is not a master key: expected {KEY_BYTES} bytes in base64, as `etcdutl \
@@ -113,7 +107,11 @@ mod tests {
             std::fs::write(&path, bytes).unwrap();
             FileKey::read(&path, &KeySource::File(path.clone())).map(|key| id_of(&key.cipher))
         };
-        assert_eq!(read(format!("\u{feff}{}\r\n", key.trim()).as_bytes()), Ok(id));
+        let saved = format!("\u{feff}{}\r\n", key.trim());
+        for bytes in [saved.encode_utf16().flat_map(u16::to_le_bytes).collect(), saved.into_bytes()]
+        {
+            assert_eq!(read(&bytes).as_ref(), Ok(&id));
+        }
         assert!(read(b"\xff\xfea\0").unwrap_err().contains("not a master key"));
     }
 }

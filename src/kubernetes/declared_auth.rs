@@ -10,6 +10,7 @@ use zeroize::Zeroizing;
 
 use crate::Pod;
 use etcd_base::args::password::stripped;
+use etcd_base::files::FileText;
 use etcd_config::auth_file::{self, AuthFile};
 use etcd_state::logins::MAX_PASSWORD_BYTES;
 
@@ -82,7 +83,9 @@ fn parse(
     data: &BTreeMap<String, String>,
 ) -> Result<(AuthFile, BTreeMap<String, SecretKey>), String> {
     let text = data.get(ACCOUNTS).ok_or_else(|| format!("it lacks the key {ACCOUNTS}"))?;
-    let file = auth_file::parse(text).map_err(|error| format!("{ACCOUNTS}: {}", error.text))?;
+    // `kubectl create configmap --from-file` keeps a byte order mark.
+    let text = FileText::decode(text.as_bytes()).lossy();
+    let file = auth_file::parse(&text).map_err(|error| format!("{ACCOUNTS}: {}", error.text))?;
     let sources = serde_json::from_str(data.get(PASSWORDS).map_or("{}", String::as_str));
     Ok((file, sources.map_err(|error| format!("{PASSWORDS}: {error}"))?))
 }

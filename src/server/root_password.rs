@@ -1,7 +1,7 @@
 //! Enables authentication before the first client is served, if `ETCD_ROOT_PASSWORD` asks for it.
 //! As in Bitnami's image, the variable has no effect once authentication is enabled.
 
-use std::fs;
+use std::fs::File;
 use std::time::Duration;
 
 use tokio::time::sleep;
@@ -11,6 +11,7 @@ use super::error::ServerError;
 use etcd_api::Backend;
 use etcd_audit::{Entry, Kind, OK};
 use etcd_base::args::password::stripped;
+use etcd_base::files::FileText;
 use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
 use etcd_base::types::go_formats::io_error;
 use etcd_config::RootPassword;
@@ -73,15 +74,19 @@ async fn attempt(source: &RootPassword, backend: &Backend) -> Result<(), Failure
 
 /// The errors omit the path, in case the variable holds the password itself.
 fn read(source: &RootPassword) -> Result<String, String> {
+    const UNREADABLE: &str =
+        "cannot enable authentication, because the file in ETCD_ROOT_PASSWORD_FILE cannot be read";
     let text = match source {
         RootPassword::Text(password) => password.0.clone(),
-        RootPassword::File(path) => fs::read_to_string(path).map_err(|error| {
-            format!(
-                "cannot enable authentication, because the file in ETCD_ROOT_PASSWORD_FILE cannot \
-                 be read: {}; correct the path, or let the user running etcd read the file",
-                io_error(&error)
-            )
-        })?,
+        RootPassword::File(path) => {
+            let text = File::open(path).and_then(FileText::read).map_err(|error| {
+                format!(
+                    "{UNREADABLE}: {}; correct the path, or let the user running etcd read the file",
+                    io_error(&error)
+                )
+            })?;
+            text.strict().map_err(|error| format!("{UNREADABLE}: {error}"))?.to_string()
+        }
         RootPassword::Missing => String::new(),
     };
     match stripped(&text) {
@@ -89,6 +94,10 @@ fn read(source: &RootPassword) -> Result<String, String> {
                    ETCD_ROOT_PASSWORD, or into the file in ETCD_ROOT_PASSWORD_FILE; to serve \
                    without authentication, unset both and set ALLOW_NONE_AUTHENTICATION=yes"
             .to_owned()),
+        // Nobody could type it, or pass it in a flag.
+        password if password.contains('\0') => {
+            Err(format!("{UNREADABLE}: it contains a NUL byte; save the file as UTF-8"))
+        }
         password => Ok(password.to_owned()),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::cell::OnceCell;
 use std::collections::HashSet;
-use std::io::{self, BufRead, Write};
+use std::io::{self, BufRead, Read as _, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -15,12 +15,13 @@ use zeroize::Zeroizing;
 use crate::at_rest::BackupKey;
 use crate::backup_key::SealedKey;
 use etcd_base::args::secret;
-use etcd_base::files;
+use etcd_base::files::{self, FileText};
 use etcd_base::types::signatures::FIPS;
 use etcd_storage::encryption::MasterKeys;
 
 const MAGIC: &[u8] = b"age-encryption.org/";
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+/// Bytes that are read of an identity file, which may be a snapshot that is named by mistake.
+const MAX_IDENTITY_FILE_BYTES: u64 = 16 << 20;
 const POST_QUANTUM_PREFIX: &str = "age1pq1";
 /// The type of the header stanza whose body is a [`SealedKey`]. Other readers of age skip it.
 const SEALED_KEY_TAG: &str = "etcd-backup-key";
@@ -272,12 +273,9 @@ impl Identities {
 }
 
 fn identities(path: &Path) -> Result<Vec<Box<Identity>>, String> {
-    let file = files::open(path).map_err(|error| error.to_string())?;
-    let mut file = io::BufReader::new(file);
-    if file.fill_buf().is_ok_and(|start| start.starts_with(BYTE_ORDER_MARK)) {
-        file.consume(BYTE_ORDER_MARK.len());
-    }
-    parse_identities(file)
+    let text =
+        files::open(path).and_then(|file| FileText::read(file.take(MAX_IDENTITY_FILE_BYTES)));
+    parse_identities(text.map_err(|error| error.to_string())?.lossy().as_bytes())
 }
 
 fn parse_identities(file: impl BufRead) -> Result<Vec<Box<Identity>>, String> {
@@ -347,6 +345,15 @@ mod tests {
         let [a, b] = [false; 2].map(|kind| test_keys(kind).0.text());
         let text = |keys: &[String]| Recipients::parse(keys).unwrap().text();
         assert_eq!(text(&[a.clone(), b.clone(), a.clone()]), text(&[b, a]));
+    }
+
+    #[test]
+    fn an_identity_file_is_read_in_every_saved_form() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (form, bytes) in files::saved_forms(&generate(false).unwrap().identity) {
+            std::fs::write(&file, bytes).unwrap();
+            assert_eq!(identities(file.path()).map(|keys| keys.len()), Ok(1), "{form}");
+        }
     }
 
     #[test]

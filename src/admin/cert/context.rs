@@ -23,7 +23,7 @@ use etcd_command::runtime;
 use etcd_installation::{CertTask, Installation, RotationStep, restore_pki_directories};
 use etcd_pki::certs::{
     CertError, CertificateInfo, Files, Layout, Lifetimes, Owner, Purpose,
-    make_dir as make_cert_dir, read,
+    make_dir as make_cert_dir, read_pem,
 };
 use etcd_pki::issuer::AllIssuers;
 
@@ -272,7 +272,7 @@ pub(crate) fn sync_issuers(layout: &Layout) -> Result<AllIssuers, CommandError> 
 /// Reads the certificates of a PEM file; a missing file is an error.
 pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateInfo>, CertError> {
     let what = path.display().to_string();
-    match read(path)? {
+    match read_pem(path)? {
         Some(text) => Ok(CertificateInfo::from_pem(&what, &text)?),
         None => Err(CertError::Content { what, detail: "there is no such file".to_owned() }),
     }

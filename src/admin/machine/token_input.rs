@@ -17,12 +17,13 @@ use crate::args::Args;
 use crate::error::CommandError;
 use etcd_base::args::Parsed;
 use etcd_base::args::password::trimmed_token;
-use etcd_base::files::Resolved;
+use etcd_base::files::{FileText, Resolved};
 use etcd_pki::certs::check_name;
 use etcd_pki::issuer::{Token, TokenError};
 
 /// The beginning of the argument that [`hide_argument`] puts in the place of a token.
 const PIPE: &str = "/proc/self/fd/";
+const MAX_BYTES: u64 = 64 << 10;
 
 /// If a token is among the arguments, executes the program again with the token in a pipe, because
 /// every user can read a command line. Standard input stays free for questions.
@@ -67,7 +68,7 @@ pub(super) fn given(args: &Args) -> Result<Option<Token>, CommandError> {
         ([word], None) if word.starts_with(PIPE) => File::open(word).and_then(read),
         ([word], None) => Ok(word.clone()),
         // The message leaves out the path, which may be the token itself.
-        ([], Some(path)) => Resolved::open(path.as_ref()).and_then(read).map_err(|error| {
+        ([], Some(path)) => Resolved::open(path.as_ref()).and_then(read_file).map_err(|error| {
             io::Error::other(format!("{error}; --token-file takes the path of a text file"))
         }),
         _ => return Err(CommandError::Usage("give one token, or --token-file".to_owned())),
@@ -94,8 +95,13 @@ fn parse(text: io::Result<String>) -> Result<Token, CommandError> {
     Ok(token)
 }
 
+/// What follows the token, such as the rest of an email, may be in any encoding.
+fn read_file(file: File) -> io::Result<String> {
+    read(FileText::read(file.take(MAX_BYTES))?.lossy().as_bytes())
+}
+
+/// Does not wait for the end of `source`, which may be a pipe that stays open.
 fn read(source: impl Read) -> io::Result<String> {
-    const MAX_BYTES: u64 = 64 << 10;
     let mut lines = BufReader::new(source.take(MAX_BYTES)).lines();
     join_lines(|_| lines.next().transpose())
 }

@@ -12,6 +12,7 @@ use object_store::{BackoffConfig, Certificate, ClientOptions, ObjectStore, Retry
 use super::credentials::{Source, is_url};
 use super::describe;
 use etcd_base::args::password::trimmed_token;
+use etcd_base::files::FileText;
 
 /// The timeout for receiving data from the server. It also runs while a request's body is being
 /// sent.
@@ -211,9 +212,10 @@ fn client_options(variables: &Variables<'_>, is_plain: bool) -> Result<ClientOpt
         .with_no_system_certificates(is_plain && variables.contains_key("AWS_ACCESS_KEY_ID"));
     if let Some(path) = variables.get("AWS_CA_BUNDLE") {
         let invalid = |why: String| format!("AWS_CA_BUNDLE {path:?}: {why}");
-        let pem = std::fs::read(path).map_err(|error| invalid(error.to_string()))?;
-        let bundle =
-            Certificate::from_pem_bundle(&pem).map_err(|error| invalid(describe(&error)))?;
+        let pem = std::fs::File::open(path).and_then(FileText::read);
+        let pem = pem.map_err(|error| invalid(error.to_string()))?.lossy();
+        let bundle = Certificate::from_pem_bundle(pem.as_bytes())
+            .map_err(|error| invalid(describe(&error)))?;
         if bundle.is_empty() {
             return Err(invalid("the file holds no PEM certificate".to_owned()));
         }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::AuditError;
 use crate::entry::{Entry, Kind};
-use etcd_base::files;
+use etcd_base::files::{self, FileText};
 use etcd_base::types::hash::sha256;
 use etcd_base::types::hex::hex;
 use etcd_base::types::range::KeyRange;
@@ -103,13 +103,12 @@ impl Policy {
 }
 
 fn read(path: &Path) -> io::Result<String> {
-    let mut text = String::new();
-    if files::open(path)?.take(MAX_FILE_BYTES + 1).read_to_string(&mut text)? as u64
-        > MAX_FILE_BYTES
+    let mut bytes = Vec::new();
+    if files::open(path)?.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)? as u64 > MAX_FILE_BYTES
     {
         return Err(io::Error::other(format!("it has more than {MAX_FILE_BYTES} bytes")));
     }
-    Ok(text)
+    Ok(FileText::decode(&bytes).strict()?.to_string())
 }
 
 impl Rule {

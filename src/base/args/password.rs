@@ -1,4 +1,5 @@
-//! What editors add to a password or a token that is saved in a file.
+//! What editors add to a password or a token. It comes from a file, or has been copied from one into
+//! a variable, a flag or a Secret.
 
 /// The password without a byte order mark before it and line endings after it.
 pub fn stripped(text: &str) -> &str {

@@ -14,7 +14,7 @@ use rustix::fs::{Dir, Mode, OFlags, openat};
 use rustix::io::Errno;
 
 use super::resolved::are_hard_links_protected;
-use super::{Account, Resolved};
+use super::{Account, FileText, Resolved};
 
 /// Deeper than any store.
 const MAX_DEPTH: usize = 12;
@@ -142,13 +142,11 @@ fn foreign(name: &str) -> io::Error {
 /// The user can give any name to a key or a token that root keeps in that user's directory. Each has
 /// a line that is one long word. A store's files are binary, or have spaces in their long lines.
 fn may_be_secret(file: &File) -> io::Result<bool> {
-    let mut start = Vec::new();
-    file.take(KEY_BYTES).read_to_end(&mut start)?;
-    let text = String::from_utf8_lossy(&start);
+    let text = FileText::read(file.take(KEY_BYTES))?.lossy();
     let is_encoded =
         |line: &str| line.len() >= MIN_SECRET_BYTES && line.bytes().all(|it| it.is_ascii_graphic());
     let is_public = text.starts_with("-----BEGIN X509 CRL-----");
     let has_secret =
         text.contains("PRIVATE KEY-----") || (!is_public && text.lines().any(is_encoded));
-    Ok(has_secret && !start.contains(&0))
+    Ok(has_secret && !text.contains('\0'))
 }

@@ -7,6 +7,7 @@ mod handover;
 mod pinned;
 mod privileged;
 mod resolved;
+mod text;
 
 pub use account::Account;
 pub use control::{check_not_preempted, is_trusted};
@@ -21,6 +22,9 @@ pub use privileged::{
     open_snapshot,
 };
 pub use resolved::Resolved;
+pub use text::FileText;
+#[cfg(any(test, feature = "testing"))]
+pub use text::saved_forms;
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write};

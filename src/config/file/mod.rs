@@ -15,7 +15,7 @@ use super::value::Kind;
 use super::yaml::{self, Content, Node, dialect};
 use super::{invisible, settings};
 use etcd_base::args::suggest::nearest;
-use etcd_base::files;
+use etcd_base::files::{self, FileText};
 use etcd_base::types::go_formats::syntax as go_syntax;
 use ignored::Ignored;
 
@@ -58,10 +58,12 @@ pub(super) fn read(path: &str) -> Contents {
 
 /// Comments may be in an encoding such as GBK, and values may not.
 fn parse_bytes(path: &str, bytes: &[u8]) -> Contents {
-    if let Some(text) = dialect::decode(bytes) {
-        return parse(path, &text);
+    let text = FileText::decode(bytes);
+    let is_malformed = text.is_malformed();
+    let mut contents = parse(path, &text.lossy());
+    if !is_malformed {
+        return contents;
     }
-    let mut contents = parse(path, &String::from_utf8_lossy(bytes));
     let is_garbled = |entry: &&Entry| format!("{:?}", entry.value).contains(REPLACEMENT_CHARACTER);
     let garbled = contents.entries.iter().filter(is_garbled).map(|entry| &entry.spelling);
     let errors: Vec<String> = garbled

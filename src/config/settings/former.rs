@@ -8,7 +8,7 @@ use super::tls::{ClientTls, PeerTls};
 use crate::schema::{Topic, settings};
 use crate::stack::Stack;
 use crate::value::{Bool, List, Text};
-use etcd_base::files;
+use etcd_base::files::{self, FileText};
 
 /// The levels of capnslog with ours, from the fewest lines to all.
 const LEVELS: [(&str, &str); 7] = [
@@ -70,7 +70,10 @@ pub(crate) fn warnings(stack: &Stack, directory: Option<&Path>) -> Vec<String> {
     let mut warnings = Vec::from_iter(unknown.map(|item| {
         format!("log-package-levels: {item:?} is ignored; write it as etcdserver=WARNING")
     }));
-    let read = |file: &str| files::read_to_string(directory?.join(file)).ok();
+    let read = |file: &str| {
+        let text = files::open(directory?.join(file)).and_then(FileText::read).ok()?;
+        Some(text.lossy().replace('\r', ""))
+    };
     for (old, successor) in [
         (former.ca_file, ClientTls::TRUSTED_CA_FILE),
         (former.peer_ca_file, PeerTls::TRUSTED_CA_FILE),

@@ -179,6 +179,8 @@ impl Service {
         Ok(directives)
     }
 
+    /// Not `FileText`: systemd does not read UTF-16, and takes a byte order mark in an environment
+    /// file for part of a name.
     fn text(&self, path: &Path, is_optional: bool) -> Result<String, Unreadable> {
         match std::fs::read(path) {
             Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),

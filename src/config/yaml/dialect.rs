@@ -9,23 +9,9 @@ use saphyr_parser::ScanError;
 /// Spaces added before a line of a YAML flow collection, in which indentation has no meaning.
 const INDENT: usize = 32;
 
-/// Decodes UTF-8, or UTF-16 with a byte order mark.
-pub(crate) fn decode(bytes: &[u8]) -> Option<String> {
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        let units = rest.chunks(2).map(|pair| pair.try_into().ok().map(unit));
-        String::from_utf16(&units.collect::<Option<Vec<_>>>()?).ok()
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        _ => String::from_utf8(bytes.to_vec()).ok(),
-    }
-}
-
-/// Removes a byte order mark and turns every line break of YAML 1.1 into `\n`.
+/// Turns every line break of YAML 1.1 into `\n`.
 pub(crate) fn normalize(text: &str) -> String {
-    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
-    text.replace(['\r', '\u{85}', '\u{2028}', '\u{2029}'], "\n")
+    text.replace("\r\n", "\n").replace(['\r', '\u{85}', '\u{2028}', '\u{2029}'], "\n")
 }
 
 /// Rewrites the construct that caused saphyr's `error`, if go-yaml accepts that construct.

@@ -18,6 +18,7 @@ use super::issue::{Validity, serial, set_validity};
 use super::key::{Key, Secret};
 use super::store::{write_certificate, write_key};
 use super::{CertError, Present, Reason, TrustState, Verdict, Wanted, verdict};
+use etcd_base::files::FileText;
 
 const YEAR: Duration = Duration::from_secs(365 * 86_400);
 /// The subject organisation of etcd's self-signed certificates.
@@ -112,7 +113,7 @@ fn reason_to_regenerate(
     let Ok(Some(key)) = Key::read(key) else {
         return Some("the key on disk has an unsupported type");
     };
-    let present = Present::from_pem(&String::from_utf8_lossy(&certificate), Some(key.public()));
+    let present = Present::from_pem(&FileText::decode(&certificate).lossy(), Some(key.public()));
     let wanted = Wanted::hosts(hosts.to_vec());
     match verdict(&present, &wanted, &TrustState::default(), now.as_secs().cast_signed()) {
         Verdict::Keep { .. } => None,

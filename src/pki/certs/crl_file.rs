@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{Ca, CertError, CertificateInfo, Validity};
+use etcd_base::files::FileText;
 use etcd_base::types::certificate::without_leading_zeros;
 use etcd_base::types::pem;
 use etcd_base::types::signatures::signed_by;
@@ -48,7 +49,7 @@ impl RevocationList {
     pub fn all_from_file(what: &str, bytes: &[u8]) -> Result<Vec<Self>, CertError> {
         Self::from_der(what, bytes)
             .map(|list| vec![list])
-            .or_else(|_| Self::all_from_pem(what, bytes))
+            .or_else(|_| Self::all_from_pem(what, FileText::decode(bytes).lossy().as_bytes()))
     }
 
     /// One CRL in DER that revokes all that `lists` do. The Go etcd reads only one, and from 3.7 on no

@@ -9,7 +9,7 @@ use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo};
 use x509_parser::public_key::PublicKey;
 use zeroize::Zeroize;
 
-use super::store::read;
+use super::store::read_pem;
 use super::{CertError, CertificateInfo};
 use etcd_base::types::hash::sha1;
 use etcd_base::types::hex::hex;
@@ -135,8 +135,8 @@ impl Key {
 
     /// Reads a PEM key file; `None` if the file does not exist.
     pub fn read(path: &Path) -> Result<Option<Self>, CertError> {
-        let Some(text) = read(path)?.map(Secret) else { return Ok(None) };
-        Self::from_pem(&path.display().to_string(), text.expose()).map(Some)
+        let Some(text) = read_pem(path)? else { return Ok(None) };
+        Self::from_pem(&path.display().to_string(), &text).map(Some)
     }
 
     /// Parses a PEM key (ECDSA, Ed25519 or RSA); `what` names the file in errors.

@@ -31,8 +31,8 @@ pub use pki::{
 pub use pki::{OldCa, PublicTrust, RootFit, RootKey, SavedTrust, Vouched};
 pub use request::Request;
 pub use store::{
-    New, Owner, certificates_in, lock_dir, read, read_json, remove_file, remove_tree, rename,
-    write_all, write_certificate, write_json, write_key,
+    New, Owner, certificates_in, lock_dir, read, read_json, read_pem, remove_file, remove_tree,
+    rename, write_all, write_certificate, write_json, write_key,
 };
 pub use verdict::{Cas, Present, Reason, TrustState, Verdict, Wanted, verdict};
 

@@ -12,7 +12,7 @@ use zeroize::Zeroizing;
 
 use super::key::Secret;
 use super::{CertError, CertificateInfo};
-use etcd_base::files::{Access, Replacement, Resolved, parent, replace, sync_dir};
+use etcd_base::files::{Access, FileText, Replacement, Resolved, parent, replace, sync_dir};
 use etcd_base::types::pem;
 
 const PUBLIC: u32 = 0o644;
@@ -163,9 +163,22 @@ fn sync_removal(path: &Path, removal: io::Result<()>) -> Result<bool, CertError>
     }
 }
 
-/// Reads a text file; `None` if it does not exist.
+/// Reads a text file; `None` if it does not exist. Malformed text is an error, so a caller that
+/// writes the text back loses nothing.
 pub fn read(path: &Path) -> Result<Option<String>, CertError> {
-    match Resolved::open(path).and_then(io::read_to_string) {
+    let text = read_text(path)?.map(FileText::strict).transpose();
+    let text = text.map_err(|source| CertError::Read { path: path.to_owned(), source })?;
+    Ok(text.map(|mut text| std::mem::take(&mut *text)))
+}
+
+/// Reads a PEM file to parse it; `None` if it does not exist. As for a server, the text between its
+/// blocks may be in any encoding.
+pub fn read_pem(path: &Path) -> Result<Option<Zeroizing<String>>, CertError> {
+    Ok(read_text(path)?.map(FileText::lossy))
+}
+
+fn read_text(path: &Path) -> Result<Option<FileText>, CertError> {
+    match Resolved::open(path).and_then(FileText::read) {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(source) => Err(CertError::Read { path: path.to_owned(), source }),
@@ -198,7 +211,7 @@ pub fn write_json(
 
 /// The certificates of a PEM file; none if it is missing, unreadable or malformed.
 pub fn certificates_in(path: &Path) -> Vec<CertificateInfo> {
-    let text = read(path).ok().flatten().unwrap_or_default();
+    let text = read_pem(path).ok().flatten().unwrap_or_default();
     CertificateInfo::from_pem("", &text).unwrap_or_default()
 }
 
@@ -248,6 +261,22 @@ mod tests {
         assert_eq!(fs::read_to_string(&path).unwrap(), "two");
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn a_certificate_and_its_key_are_read_in_every_saved_form() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let pair = rcgen::generate_simple_self_signed(["db1".to_owned()]).unwrap();
+        let text = pair.cert.pem() + &pair.signing_key.serialize_pem();
+        let latin1 = ("Latin-1", [b"\nfriendlyName: M\xfcller\n", text.as_bytes()].concat());
+        for (form, bytes) in etcd_base::files::saved_forms(&text).into_iter().chain([latin1]) {
+            fs::write(&file, bytes).unwrap();
+            let key = crate::certs::Key::read(file.path()).unwrap().unwrap();
+            let found = certificates_in(file.path());
+            assert!(found.len() == 1 && found[0].public_key == key.public(), "{form}");
+        }
+        let error = read(file.path()).unwrap_err().to_string();
+        assert!(error.contains(&format!("{}: line 2 is not", file.path().display())), "{error}");
     }
 
     #[test]

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::{self as proxy, Listening, Registration, Settings, revocations};
 use etcd_base::args::{Flag, HELP, Parsed, Values, parse};
+use etcd_base::files::FileText;
 use etcd_base::memory::{self, Role};
 use etcd_base::open_file_limit;
 use etcd_base::systemd::Notifier;
@@ -292,8 +293,10 @@ async fn cluster(values: &Values) -> Result<Options, String> {
 /// Rejects a client certificate with a common name, as etcd's proxy does. This is not what protects
 /// the cluster: the proxy's calls tell the members to take no user from its certificate.
 fn require_no_common_name(path: &str) -> Result<(), String> {
-    let text = std::fs::read_to_string(path)
-        .map_err(|error| format!("cannot read --cert {path}: {error}"))?;
+    let text = std::fs::File::open(path)
+        .and_then(FileText::read)
+        .map_err(|error| format!("cannot read --cert {path}: {error}"))?
+        .lossy();
     let found = CertificateInfo::from_pem(path, &text).map_err(|error| error.to_string())?;
     match found.first() {
         Some(leaf) if !leaf.common_name.is_empty() => Err(format!(

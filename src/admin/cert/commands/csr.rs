@@ -16,7 +16,7 @@ use etcd_command::Command;
 use etcd_installation::CertTask;
 use etcd_pki::certs::{
     Action, Key, Leaf, Lifetimes, New, Owner, Pki, Present, Purpose, Request, Step, Validity,
-    Wanted, check_name, is_reserved, own_names, read, sibling, verdict, write_all,
+    Wanted, check_name, is_reserved, own_names, read, read_pem, sibling, verdict, write_all,
 };
 
 flags! { CSR_FLAGS + [SAN, KEY_TYPE];
@@ -184,7 +184,7 @@ pub(crate) fn sign(args: &Args, context: &Context) -> Result<Report, CommandErro
     };
     let purpose = context::purpose(kind)?;
     let csr = context::absolute(file)?;
-    let text = read(&csr)?
+    let text = read_pem(&csr)?
         .ok_or_else(|| CommandError::Failed(format!("{} does not exist", csr.display())))?;
     let request = Request::read(&csr.display().to_string(), &text)?;
     let pki = Pki::open(context::layout(args)?, context.now)?;

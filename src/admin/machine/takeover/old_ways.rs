@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use super::old_member::{OldMember, Others};
 use crate::cert::context::{self, Context};
 use crate::error::CommandError;
+use etcd_base::files::FileText;
 use etcd_base::types::transition::directory;
 use etcd_base::types::url::Url;
 use etcd_config::{OldWays, Tls};
@@ -141,9 +142,9 @@ fn with_copies(
 fn as_pem(file: &Path) -> Result<zeroize::Zeroizing<String>, CommandError> {
     let failed = |source| CertError::Read { path: file.to_owned(), source };
     let bytes = zeroize::Zeroizing::new(etcd_base::files::read(file).map_err(failed)?);
-    let is_pem = bytes.windows(10).any(|window| window == b"-----BEGIN");
-    Ok(zeroize::Zeroizing::new(match is_pem {
-        true => String::from_utf8_lossy(&bytes).into_owned(),
-        false => etcd_base::types::pem::encode(etcd_base::types::pem::CRL, &bytes),
-    }))
+    let text = FileText::decode(&bytes).lossy();
+    if text.contains("-----BEGIN") {
+        return Ok(text);
+    }
+    Ok(etcd_base::types::pem::encode(etcd_base::types::pem::CRL, &bytes).into())
 }

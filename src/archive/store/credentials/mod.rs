@@ -20,7 +20,7 @@ use tokio::task::spawn_blocking;
 
 use super::Cause;
 use super::s3::Variables;
-use etcd_base::args::password::trimmed_token;
+use etcd_base::files::FileText;
 
 const WEB_IDENTITY_FILE: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
 const CONTAINER_FILE: &str = "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE";
@@ -200,7 +200,8 @@ async fn read_token(variable: &str, path: &str) -> Result<String, Cause> {
 }
 
 fn one_line(bytes: &[u8]) -> Option<String> {
-    let text = trimmed_token(std::str::from_utf8(bytes).ok()?);
+    let text = FileText::decode(bytes).strict().ok()?;
+    let text = text.trim();
     (!text.contains(char::is_control)).then(|| text.to_owned())
 }
 

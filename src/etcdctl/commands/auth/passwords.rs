@@ -1,14 +1,15 @@
 //! The passwords of `auth apply --password-dir`.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::Path;
+use std::{fs, io};
 
 use super::accounts::{add_user, delete_user, report};
 use super::apply::set_roles;
 use super::{ROOT, needs};
 use crate::session::Session;
 use etcd_base::args::password::{stripped, warn_of_invisible};
+use etcd_base::files::FileText;
 use etcd_base::types::etcd_error::EtcdError;
 use etcd_base::types::go_formats::io_error;
 use etcd_command::failure::{ExitKind, Failure};
@@ -36,8 +37,7 @@ pub(super) fn read(dir: &Path, wanted: &AuthFile) -> Result<Passwords, Failure> 
                  `users` in the file that you apply",
             ));
         }
-        let password =
-            fs::read_to_string(&path).map_err(|error| refused(&path, &io_error(&error)))?;
+        let password = read_file(&path).map_err(|error| refused(&path, &io_error(&error)))?;
         if stripped(&password).is_empty() || stripped(&password).contains('\0') {
             return Err(refused(
                 &path,
@@ -56,6 +56,14 @@ pub(super) fn read(dir: &Path, wanted: &AuthFile) -> Result<Passwords, Failure> 
         passwords.insert(user, password);
     }
     Ok(passwords)
+}
+
+/// A file in UTF-8 is taken whole: its byte order mark may be part of a password that clients use
+/// already, which [`update`] must not change.
+fn read_file(path: &Path) -> io::Result<String> {
+    let bytes = fs::read(path)?;
+    let decoded = FileText::decode(&bytes).strict()?;
+    Ok(String::from_utf8(bytes).unwrap_or_else(|_| decoded.to_string()))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

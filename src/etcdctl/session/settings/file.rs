@@ -1,7 +1,8 @@
 //! Settings files: YAML maps whose keys are the names of the global flags.
 
 use std::collections::BTreeSet;
-use std::io::ErrorKind;
+use std::fs::File;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
@@ -10,6 +11,7 @@ use crate::global_flags::{CACERT, CERT, GLOBAL, KEY};
 use etcd_admin::user_certificate::config_dir;
 use etcd_base::args::Kind;
 use etcd_base::args::suggest::nearest;
+use etcd_base::files::FileText;
 use etcd_base::types::go_formats::io_error;
 use etcd_command::Environment;
 use etcd_config::stack::{Entry, Origin};
@@ -38,10 +40,12 @@ pub(crate) fn read_all(environment: &Environment, root: &Path) -> (Vec<Entry>, V
                 parse(&path, &text, &mut settings, &mut errors);
             }
             // Skip a settings file that this user may not read: every user may run `etcdctl`.
-            Err(ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::PermissionDenied) => {}
-            Err(kind) => {
-                errors.push(format!("open {}: {}", path.display(), io_error(&kind.into())));
-            }
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::PermissionDenied
+                ) => {}
+            Err(error) => errors.push(format!("open {}: {}", path.display(), io_error(&error))),
         }
     }
     (settings, errors)
@@ -67,12 +71,11 @@ fn user_file(environment: &Environment) -> Option<PathBuf> {
     config_dir(|name| environment.get(name).map(String::as_str)).map(|dir| dir.join(USER))
 }
 
-fn read(path: &Path) -> Result<String, ErrorKind> {
-    let size = std::fs::metadata(path).map_err(|error| error.kind())?.len();
-    if size > MAX_FILE_BYTES {
-        return Err(ErrorKind::FileTooLarge);
+fn read(path: &Path) -> io::Result<String> {
+    if std::fs::metadata(path)?.len() > MAX_FILE_BYTES {
+        return Err(ErrorKind::FileTooLarge.into());
     }
-    std::fs::read_to_string(path).map_err(|error| error.kind())
+    Ok(FileText::read(File::open(path)?)?.strict()?.to_string())
 }
 
 pub(crate) fn parse(path: &Path, text: &str, settings: &mut Vec<Entry>, errors: &mut Vec<String>) {

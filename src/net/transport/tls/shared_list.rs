@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use super::crl::{RevocationList, identifier_of, to_pem, without_superseded};
-use etcd_base::files::{self, Access, Replacement, Resolved};
+use etcd_base::files::{self, Access, FileText, Replacement, Resolved};
 use etcd_base::types::pem;
 use etcd_base::types::pki_files::{CLIENT_PORT, PEER_PORT};
 use etcd_base::types::tls_settings::Tls;
@@ -84,7 +84,8 @@ pub(super) fn file_for(tls: &Tls, list: &RevocationList) -> Option<PathBuf> {
 /// The issuing CAs, in DER, whose CRLs the file at `path` is for; none outside a PKI directory.
 pub(super) fn cas_beside(path: &Path) -> Vec<Vec<u8>> {
     let bytes = ca_file(path).and_then(|file| read(&file).ok()).unwrap_or_default();
-    pem::decode(&bytes, pem::CERTIFICATE).flatten().collect()
+    let text = FileText::decode(&bytes).lossy();
+    pem::decode(text.as_bytes(), pem::CERTIFICATE).flatten().collect()
 }
 
 fn ca_file(path: &Path) -> Option<PathBuf> {
@@ -100,7 +101,8 @@ fn parse(bytes: &[u8]) -> Vec<RevocationList> {
     if let Ok(list) = RevocationList::from_der(bytes) {
         return vec![list];
     }
-    let blocks = pem::decode(bytes, pem::CRL).flatten();
+    let text = FileText::decode(bytes).lossy();
+    let blocks = pem::decode(text.as_bytes(), pem::CRL).flatten();
     blocks.filter_map(|der| RevocationList::from_der(&der).ok()).collect()
 }
 

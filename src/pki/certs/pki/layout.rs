@@ -4,15 +4,13 @@
 //! the issuer's directory. They renew a certificate of the server's directory only if its signature
 //! is valid and its key is there, and take entries from the server's CRLs only if those are signed.
 
-use std::io::{ErrorKind, Read as _};
+use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use zeroize::Zeroizing;
-
 use crate::certs::issue::Purpose;
 use crate::certs::{CertError, Key, Owner};
-use etcd_base::files::Resolved;
+use etcd_base::files::{FileText, Resolved};
 use etcd_base::types::hex::hex;
 use etcd_base::types::pki_files::{CLIENT_PORT, PEER_PORT, PortFiles};
 
@@ -325,9 +323,8 @@ impl Layout {
         let owner = if is_guarded { Owner::of(&self.dir)? } else { None };
         let Some(owner) = owner else { return Key::read(path) };
         let what = path.display().to_string();
-        let mut text = Zeroizing::new(String::new());
         let to_error = |source| CertError::Read { path: path.to_owned(), source };
-        let mut file = match Resolved::open(path) {
+        let file = match Resolved::open(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             opened => opened.map_err(to_error)?,
         };
@@ -339,7 +336,7 @@ impl Layout {
             );
             return Err(CertError::Content { what, detail });
         }
-        file.read_to_string(&mut text).map_err(to_error)?;
+        let text = FileText::read(file).map_err(to_error)?.lossy();
         Key::from_pem(&what, &text).map(Some)
     }
 }

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use super::Files;
-use crate::certs::store::{New, Owner, certificates_in, lock_dir, read, rename, write_all};
+use crate::certs::store::{New, Owner, certificates_in, lock_dir, read_pem, rename, write_all};
 use crate::certs::{CertError, CertificateInfo, Key, Secret};
 use etcd_base::files::parent;
 
@@ -16,7 +16,7 @@ impl Files {
             source: ErrorKind::NotFound.into(),
         };
         let path = &self.certificate;
-        let text = read(path)?.ok_or_else(|| absent(path))?;
+        let text = read_pem(path)?.ok_or_else(|| absent(path))?;
         let chain = CertificateInfo::from_pem(&path.display().to_string(), &text)?;
         let info = chain.into_iter().next().ok_or_else(|| absent(path))?;
         Ok((info, Key::read(&self.key)?.ok_or_else(|| absent(&self.key))?))

@@ -2,7 +2,6 @@
 //! the way.
 
 use std::fs;
-use std::io::Read as _;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -14,7 +13,7 @@ use crate::certs::store::{
     New, Owner, certificates_in, read, remove_file, remove_tree, rename, write_all,
 };
 use crate::certs::{CertError, Key};
-use etcd_base::files::Resolved;
+use etcd_base::files::{FileText, Resolved};
 
 const SET_ASIDE: &str =
     "the former CA keys of this machine, no longer used; delete them if nothing needs them";
@@ -247,8 +246,6 @@ fn copy_tree(from: &Path, to: &Path, owner: Option<Owner>) -> Result<(), CertErr
 
 /// Reads a file that must exist, and may hold a key.
 fn read_secret(path: &Path) -> Result<Zeroizing<String>, CertError> {
-    let mut text = Zeroizing::new(String::new());
-    let opened = Resolved::open(path);
-    let read = opened.and_then(|mut file| file.read_to_string(&mut text));
-    read.map(|_| text).map_err(|source| CertError::Read { path: path.to_owned(), source })
+    let text = Resolved::open(path).and_then(|file| FileText::read(file)?.strict());
+    text.map_err(|source| CertError::Read { path: path.to_owned(), source })
 }

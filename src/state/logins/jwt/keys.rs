@@ -10,8 +10,7 @@ use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate};
 use zeroize::Zeroizing;
 
 use super::Claims;
-use etcd_base::files;
-use etcd_base::files::loose_mode;
+use etcd_base::files::{self, FileText, loose_mode};
 use etcd_base::types::jwt_settings::Jwt;
 use etcd_base::types::{der, keys, pem};
 
@@ -208,13 +207,14 @@ fn private(path: &Path, kind: Kind, loose: bool) -> Result<Private, KeyError> {
 /// Parses the contents of a private key file; `path` is only for error messages.
 fn private_in(text: Zeroizing<Vec<u8>>, path: &Path, kind: Kind) -> Result<Private, KeyError> {
     const WHAT: &str = "private key";
+    // An HMAC secret is bytes, which other holders of the file use unchanged.
     if kind == Kind::Secret {
         if text.is_empty() {
             return Err(wrong_key(WHAT, path, kind, "an empty file"));
         }
         return Ok(Private { secret: text, public: Vec::new() });
     }
-    let key = pem::private_key(&text)
+    let key = pem::private_key(FileText::decode(&text).lossy().as_bytes())
         .ok()
         .flatten()
         .ok_or_else(|| wrong_key(WHAT, path, kind, "a file without a complete PEM private key"))?;
@@ -232,14 +232,15 @@ fn public(path: &Path, kind: Kind) -> Result<Vec<u8>, KeyError> {
 
 /// Extracts the `subjectPublicKey` from a PEM public key or certificate; `path` is only for error
 /// messages.
-fn public_in(text: &[u8], path: &Path, kind: Kind) -> Result<Vec<u8>, KeyError> {
+fn public_in(bytes: &[u8], path: &Path, kind: Kind) -> Result<Vec<u8>, KeyError> {
+    let text = FileText::decode(bytes).lossy();
     let wrong = |got| wrong_key("public key", path, kind, got);
     let other = "another kind of key";
-    if let Some(Ok(key)) = pem::decode(text, pem::PUBLIC_KEY).next() {
+    if let Some(Ok(key)) = pem::decode(text.as_bytes(), pem::PUBLIC_KEY).next() {
         let (_, info) = SubjectPublicKeyInfo::from_der(&key).map_err(|_| wrong("a damaged key"))?;
         return bits(&info, kind).ok_or_else(|| wrong(other));
     }
-    if let Some(Ok(certificate)) = pem::decode(text, pem::CERTIFICATE).next() {
+    if let Some(Ok(certificate)) = pem::decode(text.as_bytes(), pem::CERTIFICATE).next() {
         let (_, parsed) =
             X509Certificate::from_der(&certificate).map_err(|_| wrong("a damaged certificate"))?;
         return bits(parsed.public_key(), kind).ok_or_else(|| wrong(other));

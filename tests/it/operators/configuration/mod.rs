@@ -6,6 +6,7 @@ mod charts;
 mod command_lines;
 mod files;
 mod old_releases;
+mod saved_files;
 mod secrets;
 mod service;
 
