@@ -86,7 +86,7 @@ impl Node {
                     return;
                 }
                 let Some((member, compared)) = comparisons.next().await else { break };
-                // A member of the Go etcd lacks the call too, but holds no data of this history yet.
+                // A member that has never published may hold no data of this history yet.
                 let counts = |it: &Finding| {
                     *it != Finding::NotCompared || state.members().get(member).is_some()
                 };

@@ -1,4 +1,4 @@
-//! Agrees on the ID of a history: its first leader of this release chooses one and commits it.
+//! Agrees on the ID of a history: a leader that finds none chooses one and commits it.
 //!
 //! A leader has applied all entries of earlier terms, and proposes only in its own, so exactly one
 //! ID is ever committed. Members take it from their state, or from the first peer that has it.

@@ -46,7 +46,7 @@ const TEXTS: [(&str, &str, &str); 17] = [
     (
         "peer_json",
         "standing",
-        r#"{"cluster":2,"member":1,"lineage":"abc 1=f","has_quorum":true,"members":[],"removed":[3],"promotions":[]}"#,
+        r#"{"cluster":2,"member":1,"lineage":"abc 1=f","has_quorum":true,"is_damaged":false,"members":[],"removed":[3],"promotions":[]}"#,
     ),
     ("peer_json", "repair", r#"{"cluster":2,"history":3,"step":{"remove":{"id":1}}}"#),
     ("peer_json", "go_log", r#"{"identity":"member=1 cluster=2","position":[2,9],"has_v2":true}"#),

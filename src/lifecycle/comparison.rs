@@ -33,7 +33,7 @@ pub enum Finding {
     Forked(u64),
     /// The members have no common baseline yet.
     Pending,
-    /// The other member runs an earlier release or lags far, or a store cannot be read.
+    /// The other member lags far, or a store cannot be read.
     NotCompared,
 }
 

@@ -6,7 +6,7 @@ use crate::history::History;
 use crate::origin::Origin;
 
 /// Whether a release that keeps an origin has bootstrapped or restored the cluster, or is about to.
-/// A member without data goes by its `witness`, which an earlier release does not give.
+/// A member without data goes by its `witness`, if it has met another member.
 pub fn is_new_cluster(contents: &Contents, witness: Option<&Witness>, bootstraps: bool) -> bool {
     let own = contents.data().map(|store| (store.lineage.history, &store.origin));
     match own.or(witness.map(|witness| (witness.lineage.history, &witness.origin))) {

@@ -36,7 +36,7 @@ impl ListedMember {
 pub struct ListedCluster {
     pub id: ClusterId,
     pub members: Vec<ListedMember>,
-    /// `None` from the Go etcd and from earlier releases.
+    /// `None` from the Go etcd.
     pub witness: Option<Witness>,
 }
 
@@ -98,15 +98,12 @@ pub struct Standing {
     pub origin: Option<Origin>,
     /// Whether a quorum has confirmed that the rest is current.
     pub has_quorum: bool,
-    /// Releases before 0.8.0 never say so.
-    #[serde(default)]
     pub is_damaged: bool,
     pub members: Vec<ListedMember>,
     pub removed: Vec<u64>,
     /// The learners that the leader promotes by itself.
     pub promotions: Vec<u64>,
-    /// Releases before 0.11.0 give none.
-    #[serde(default)]
+    /// `None` if the member could not read its log in time.
     pub position: Option<Position>,
 }
 

@@ -71,8 +71,7 @@ fn record_standby(config: &Config, node: Node, supervisor: &Supervisor) {
                     break;
                 }
                 Err(error) => quiet.log(|hidden| {
-                    tracing::warn!(%error, hidden, "failed to record this member as a standby (a permanent learner); the \
-                         leader must run 0.11.0 or later");
+                    tracing::warn!(%error, hidden, "failed to record this member as a standby (a permanent learner)");
                 }),
             }
             stop.sleep(pause).await;

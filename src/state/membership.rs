@@ -33,15 +33,10 @@ pub struct Members {
     removed: BTreeSet<MemberId>,
 }
 
-/// The log format level of this release. An entry is proposed only once all members support its
-/// level, because a member that did not would diverge.
-pub const LEVEL: u32 = LIMITS_LEVEL;
-/// The log format level that added users and roles.
-pub const AUTH_LEVEL: u32 = 1;
-/// The log format level that added trims of the v2 API's history.
-pub const TRIM_V2_LEVEL: u32 = 2;
-/// The log format level that added limits.
-pub const LIMITS_LEVEL: u32 = 3;
+/// The log format level: 1 added users and roles, 2 trims of the v2 API's history, and 3 limits. A member
+/// of 1.0.2 proposes these only once all members have published their level. A new kind of request
+/// needs a higher level and such a check, because a member that skipped the request would diverge.
+pub const LEVEL: u32 = 3;
 
 /// Storage key of the cluster version, in the same keyspace as the 8-byte member IDs.
 const VERSION_KEY: &[u8] = b"cluster_version";
@@ -49,8 +44,8 @@ const VERSION_KEY: &[u8] = b"cluster_version";
 const PRESENT_KEY: &[u8] = b"present";
 const REMOVED_KEY: &[u8] = b"removed";
 
-/// The ID of the history is stored as the name of this member, which no cluster has. So earlier
-/// releases apply, hash and pass on the record like any other, and never list it.
+/// The ID of the history is stored as the name of this member, which no cluster has. The record is
+/// applied and hashed like any other, and never listed.
 const HISTORY: MemberId = MemberId(0);
 
 /// The attributes that set the ID of the history. Their level holds back no kind of entry.
@@ -88,7 +83,6 @@ const AUTH_REVISION: MemberId = MemberId(u64::MAX - 1);
 pub fn auth_revision_attributes(first: FirstAuthRevision) -> MemberAttributes {
     MemberAttributes {
         member_id: AUTH_REVISION.0,
-        // Releases before 0.25.0 parse the whole name as the revision, and ignore the URLs.
         name: first.revision.to_string(),
         client_urls: vec![first.time.to_string()],
         level: u32::MAX,
@@ -108,7 +102,7 @@ impl Members {
         attributes.name.parse().ok().filter(|_| sets)
     }
 
-    /// `None` unless the cluster was converted by 0.25.0 or later.
+    /// `None` unless the cluster was converted, and the record of that has a time.
     pub fn first_auth_revision(&self) -> Option<FirstAuthRevision> {
         let record = self.get(AUTH_REVISION)?;
         Some(FirstAuthRevision {
@@ -146,17 +140,6 @@ impl Members {
     /// The version the cluster agreed on, such as `3.5.0`.
     pub fn cluster_version(&self) -> Option<&str> {
         self.cluster_version.as_deref()
-    }
-
-    /// Whether every member that has published its attributes supports this log format level.
-    pub fn all_understand(&self, level: u32) -> bool {
-        self.published.values().all(|one| one.level >= level)
-    }
-
-    /// A member that has not published this log format level, or none at all yet.
-    pub fn first_below(&self, level: u32) -> Option<MemberId> {
-        let mut all = self.present.iter().chain(self.published.keys()).copied();
-        all.find(|id| self.get(*id).is_none_or(|one| one.level < level))
     }
 
     pub fn present(&self) -> impl Iterator<Item = MemberId> {
@@ -204,7 +187,7 @@ impl Members {
         let key = id.to_be_bytes();
         let value = attributes.encode_to_vec();
         if id == AUTH_REVISION.0 && !self.accepts_auth_revision() {
-            // Releases before 0.25.0 store a proposal that had no effect, and hash it.
+            // The hash has always covered such a proposal, although it has no effect.
             return changes.hash_without_writing(Space::Members, &key, &value);
         }
         changes.put(Space::Members, &key, &value);
@@ -264,7 +247,7 @@ mod tests {
             let stored = backup_attributes(backup.clone()).encode_to_vec();
             assert!(members.restore(&BACKUP.0.to_be_bytes(), &stored));
             assert_eq!(members.last_backup(), backup);
-            assert_eq!((members.iter().count(), members.first_below(LEVEL)), (0, None));
+            assert_eq!(members.iter().count(), 0);
         }
     }
 
@@ -286,9 +269,6 @@ mod tests {
         assert!(members.is_removed(MemberId(9)) && !members.is_removed(MemberId(7)));
         assert_eq!(members.get(MemberId(7)).map(|one| one.name.as_str()), Some("one"));
         assert_eq!(members.cluster_version(), Some("3.5.0"));
-        assert!(members.all_understand(LEVEL));
-        let older = MemberAttributes { member_id: 8, ..MemberAttributes::default() };
-        assert!(members.restore(&8u64.to_be_bytes(), &older.encode_to_vec()));
-        assert!(!members.all_understand(LEVEL), "one that runs an earlier version");
+        assert_eq!(members.get(MemberId(7)).map(|one| one.level), Some(LEVEL));
     }
 }

@@ -57,11 +57,6 @@ pub fn deadline_exceeded() -> Status {
     Status::deadline_exceeded("context deadline exceeded")
 }
 
-/// The cluster has a member of an earlier release that cannot apply the request.
-pub(crate) fn not_capable() -> Status {
-    Status::unavailable("etcdserver: not capable")
-}
-
 /// Maps an error inside a lock or election call. etcd keeps the text there but loses the code. A
 /// stopping member keeps `Unavailable`, which etcd's clients get from the closed connection.
 pub(crate) fn of_recipe(error: Status) -> Status {

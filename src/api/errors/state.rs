@@ -9,7 +9,6 @@ use super::{
 };
 use crate::check::CheckError;
 use etcd_base::types::go_formats::quote;
-use etcd_base::types::ids::MemberId;
 use etcd_base::types::phrase::Phrase;
 use etcd_state::limits::{Exceeded, LimitError};
 use etcd_state::{ApplyError, ReadError};
@@ -110,13 +109,6 @@ pub(crate) fn of_limit(error: LimitError) -> Status {
     } else {
         Status::invalid_argument(text)
     }
-}
-
-pub(crate) fn limits_unsupported(member: MemberId) -> Status {
-    Status::failed_precondition(format!(
-        "etcdserver: member {member} has not started yet, or runs a release without limits; \
-         start, upgrade or remove it first"
-    ))
 }
 
 /// Says nothing of what the prefix holds, which the caller may have no right to read.

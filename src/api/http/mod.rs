@@ -100,7 +100,7 @@ async fn client_version(State(backend): State<Arc<Backend>>, method: Method) -> 
     version(&backend, backend.settings.emulated_version, &method)
 }
 
-/// `/version` on the peer port always says 3.5: older members refuse to join a newer cluster.
+/// `/version` on the peer port always says 3.5: members of 1.0.2 refuse to join a newer cluster.
 async fn peer_version(State(backend): State<Arc<Backend>>, method: Method) -> Response {
     version(&backend, Level::V3_5, &method)
 }

@@ -37,16 +37,15 @@ struct Voter {
 }
 
 impl Voter {
-    fn new(id: MemberId, matched: u64, state: &ProbeAnswer, election: Duration) -> Self {
-        let reported = state.slowest_write_millis.map(|it| Duration::from_millis(it.into()));
-        Self {
+    /// `None` for a member without a disk report, which is outdated and must not lead.
+    fn new(id: MemberId, matched: u64, state: &ProbeAnswer) -> Option<Self> {
+        Some(Self {
             id,
             matched,
-            // A member of an older release thus takes over only from a leader whose disk hangs.
-            slowest_write: reported.unwrap_or(election),
+            slowest_write: Duration::from_millis(state.slowest_write_millis?.into()),
             is_sound: !state.low_on_space && !state.damaged,
             is_stopping: state.stopping,
-        }
+        })
     }
 }
 
@@ -58,7 +57,7 @@ pub async fn transfer_to_better_disk(node: &Node, election: Duration, fault: Dis
     let probes = others.map(|(id, matched)| async move {
         let mut client = RaftClient::new(node.peer(id)?);
         let response = timeout(election, client.probe(ProbeQuestion {})).await.ok()?.ok()?;
-        Some(Voter::new(id, matched, response.get_ref(), election))
+        Voter::new(id, matched, response.get_ref())
     });
     let others = Vec::from_iter(join_all(probes).await.into_iter().flatten());
     let Some(target) = choose(fault, &others, voters.len() / 2 + 1, election) else { return };
@@ -119,7 +118,7 @@ mod tests {
 
     /// The position of the successor in a cluster of three. Later members have longer logs.
     fn successor(fault: DiskFault, others: &[ProbeAnswer]) -> Option<u64> {
-        let voters = (0..).zip(others).map(|(id, it)| Voter::new(MemberId(id), id, it, ELECTION));
+        let voters = (0..).zip(others).filter_map(|(id, it)| Voter::new(MemberId(id), id, it));
         choose(fault, &Vec::from_iter(voters), 2, ELECTION).map(|id| id.0)
     }
 
@@ -137,10 +136,8 @@ mod tests {
     }
 
     #[test]
-    fn a_hung_leader_is_replaced_by_slow_full_and_older_members() {
-        let older = ProbeAnswer::default;
-        assert_eq!(successor(slow(3_000), &[older(), older()]), None);
-        for others in [[disk(1_200), disk(1_200)], [full(), full()], [older(), older()]] {
+    fn a_hung_leader_is_replaced_by_slow_and_full_members() {
+        for others in [[disk(1_200), disk(1_200)], [full(), full()]] {
             assert_eq!(successor(slow(5_000), &others), Some(1));
         }
     }
@@ -149,7 +146,7 @@ mod tests {
     fn a_full_or_damaged_leader_avoids_a_hung_disk() {
         for fault in [DiskFault::Full, DiskFault::Damaged] {
             assert_eq!(successor(fault, &[disk(1_200), disk(5_000)]), Some(0));
-            assert_eq!(successor(fault, &[ProbeAnswer::default(), full()]), Some(0));
+            assert_eq!(successor(fault, &[disk(1), full()]), Some(0));
             assert_eq!(successor(fault, &[disk(5_000), full()]), None);
         }
     }

@@ -110,7 +110,7 @@ pub async fn attributes(
 
 /// Sets the cluster version if there is none: at once on the leader, otherwise in a task that waits
 /// until it is set or this member leads. It is always [`version::CLUSTER`], whatever
-/// `--emulated-version` says, so that earlier releases can join and nothing looks like a downgrade.
+/// `--emulated-version` says, so that members of 1.0.2 can join and nothing looks like a downgrade.
 pub async fn cluster_version(
     proposer: Proposer,
     reader: Reader,

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, RwLock, Semaphore, watch};
+use tokio::sync::{Notify, RwLock, watch};
 
 mod deadlines;
 mod expiry;
@@ -89,8 +89,6 @@ struct Inner {
     urgent_added: Notify,
     /// Keeps proposals that store (write lock) and clear (read lock) lease checkpoints in order.
     checkpoint_order: RwLock<()>,
-    /// Limits concurrent calls to a leader of an older release that renews only one lease per call.
-    single_renewals: Semaphore,
     gathered: Mutex<Gathered>,
     supervisor: Supervisor,
     reader: Reader,
@@ -120,7 +118,6 @@ impl Lessor {
             urgent: Mutex::default(),
             urgent_added: Notify::new(),
             checkpoint_order: RwLock::default(),
-            single_renewals: Semaphore::new(remote::MAX_SINGLE_RENEWALS),
             gathered: Mutex::default(),
             supervisor: parts.supervisor.clone(),
             reader: parts.reader,
@@ -153,7 +150,7 @@ impl Lessor {
     /// the leader.
     pub async fn renew(&self, ids: &[LeaseId]) -> Result<Vec<i64>, LessorError> {
         match self.remote_leader() {
-            Some(leader) => remote::renew(leader, ids, &self.inner.single_renewals).await,
+            Some(leader) => remote::renew(leader, ids).await,
             None => self.renew_as_leader(ids).await,
         }
     }

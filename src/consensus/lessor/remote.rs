@@ -1,12 +1,7 @@
 //! Forwards lease renewals and TTL queries from followers to the leader.
 
 use std::iter::once;
-use std::pin::pin;
 
-use futures::future::BoxFuture;
-use futures::stream::FuturesOrdered;
-use futures::{FutureExt, StreamExt};
-use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
 use super::{Lessor, LessorError, TimeLeft};
@@ -16,42 +11,9 @@ use etcd_proto::peer::lessor_client::LessorClient;
 use etcd_proto::peer::lessor_server;
 use etcd_proto::peer::{LeaseAnswer, LeaseQuestion};
 
-/// Maximum concurrent renewals sent to a leader that takes no batches; it confirms them together.
-pub(super) const MAX_SINGLE_RENEWALS: usize = 512;
-
-/// Forwards [`Lessor::renew`] to the leader. An older release renews only the first lease of a
-/// request; the others then get one call each, as many at once as `permits` allow.
-pub(super) async fn renew(
-    leader: PeerChannel,
-    ids: &[LeaseId],
-    permits: &Semaphore,
-) -> Result<Vec<i64>, LessorError> {
+/// Forwards [`Lessor::renew`] to the leader.
+pub(super) async fn renew(leader: PeerChannel, ids: &[LeaseId]) -> Result<Vec<i64>, LessorError> {
     let Some((first, more)) = ids.split_first() else { return Ok(Vec::new()) };
-    let mut ttls = renew_batch(leader.clone(), *first, more).await?;
-    let mut calls = FuturesOrdered::<BoxFuture<'_, Result<Vec<i64>, LessorError>>>::new();
-    for id in ids.iter().skip(ttls.len()) {
-        // Acquire the concurrency permit first, so that only renewals in flight take memory.
-        let mut acquire = pin!(permits.acquire());
-        let permit = loop {
-            tokio::select! {
-                permit = &mut acquire => break permit,
-                Some(ttl) = calls.next() => ttls.append(&mut ttl?),
-            }
-        };
-        let call = renew_batch(leader.clone(), *id, &[]);
-        calls.push_back(call.inspect(move |_| drop(permit)).boxed());
-    }
-    while let Some(ttl) = calls.next().await {
-        ttls.extend(ttl?);
-    }
-    Ok(ttls)
-}
-
-async fn renew_batch(
-    leader: PeerChannel,
-    first: LeaseId,
-    more: &[LeaseId],
-) -> Result<Vec<i64>, LessorError> {
     let request = LeaseQuestion { id: first.0, more_ids: more.iter().map(|id| id.0).collect() };
     let response = LessorClient::new(leader).renew(request).await;
     let mut response = response.map_err(|status| lost(&status))?.into_inner();

@@ -30,7 +30,7 @@ pub(super) const VERSION: &str = "1";
 
 /// Prefixes of the errors for a wrong cluster ID and a wrong protocol version.
 const MISMATCH: &str = "cluster ID mismatch";
-const INCOMPATIBLE: &str = "incompatible version";
+pub(super) const INCOMPATIBLE: &str = "incompatible version";
 /// Prefix of the error for a request that is addressed to another member.
 const WRONG_RECIPIENT: &str = "to field mismatch";
 

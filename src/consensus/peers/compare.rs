@@ -1,7 +1,6 @@
 //! The call by which a member compares its data with that of another one.
 
 use tokio::time::timeout;
-use tonic::Code;
 use tonic::metadata::MetadataMap;
 
 use super::connections::{Links, PeerChannel};
@@ -67,12 +66,6 @@ impl Comparer {
         let limit = 2 * self.links.identity().ping_timeout;
         let response = match timeout(limit, client.compare(question)).await {
             Ok(Ok(response)) => response.into_inner(),
-            Ok(Err(status)) if status.code() == Code::Unimplemented => {
-                let finding = Finding::NotCompared;
-                let responder = Responder { process: 0, route: Route::Tunnel, earlier: Vec::new() };
-                findings.record(&responder, report(member, finding, None));
-                return Some(Compared { finding, needs_baseline: false });
-            }
             failed => {
                 if let Ok(Err(status)) = failed {
                     history.heed_refusal(member, &status);

@@ -1,7 +1,7 @@
 //! What comparisons have shown of the other members, and the refusals that follow from it.
 //!
 //! Two members that differ never work together. Every peer call therefore names the caller's process
-//! and the end of its trail. Calls of earlier releases name neither, and are admitted.
+//! and the end of its trail.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,13 +12,14 @@ use tokio::sync::Notify;
 use tonic::Status;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 
+use super::outdated;
 use crate::applying::trail::SharedTrail;
 use etcd_base::telemetry::metrics::{IntCounter, Registry};
 use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
 use etcd_base::types::ids::MemberId;
 use etcd_lifecycle::{Calling, Finding, Processes, Report, Route, Trail};
 
-const PROCESS: &str = "x-etcd-rs-process";
+pub(super) const PROCESS: &str = "x-etcd-rs-process";
 const TRAIL: &str = "x-etcd-rs-trail";
 
 /// The error for a caller beside which another process responds at the member's peer URLs.
@@ -45,6 +46,8 @@ struct Inner {
 struct Peer {
     was_listed: bool,
     processes: Processes,
+    /// Whether the process that was probed last is too old to work with.
+    is_outdated: bool,
     /// The newest comparison, and the process that took part in it.
     compared: Option<(u64, Report)>,
     /// The newest known indexes of this member's baseline, and of the peer's.
@@ -123,10 +126,12 @@ impl Findings {
         metadata: &MetadataMap,
         address: Option<&str>,
     ) -> Result<(), Status> {
-        let Some(process) = process_of(metadata) else { return Ok(()) };
+        let process = process_of(metadata).ok_or_else(|| outdated::refusal(from))?;
         let calling = self.0.peers.lock().entry(from).or_default().processes.hear(process);
         let Calling::Second(route) = calling else {
             if calling == Calling::New {
+                // The member may have been upgraded since the last probe.
+                self.set_outdated(from, false);
                 self.hurry();
             }
             return Ok(());
@@ -147,12 +152,13 @@ impl Findings {
         })
     }
 
-    /// Refuses a caller that differs from this member.
+    /// Refuses a caller that is outdated, or differs from this member.
     pub(super) fn check_caller(
         &self,
         from: MemberId,
         metadata: &MetadataMap,
     ) -> Result<(), Status> {
+        self.check_release(from)?;
         let trail = metadata.get(TRAIL).and_then(|value| Trail::parse(value.to_str().ok()?));
         if trail.is_some_and(|theirs| self.0.trail.with(|own| own.fork_from(&theirs)).is_some()) {
             self.hurry();
@@ -164,8 +170,21 @@ impl Findings {
         }
     }
 
-    /// Fails if the process that responds for `member` differs from this member.
+    pub(super) fn set_outdated(&self, member: MemberId, is_outdated: bool) {
+        self.0.peers.lock().entry(member).or_default().is_outdated = is_outdated;
+    }
+
+    pub(super) fn is_outdated(&self, member: MemberId) -> bool {
+        self.0.peers.lock().get(&member).is_some_and(|peer| peer.is_outdated)
+    }
+
+    fn check_release(&self, member: MemberId) -> Result<(), Status> {
+        if self.is_outdated(member) { Err(outdated::refusal(member)) } else { Ok(()) }
+    }
+
+    /// Fails if the process that responds for `member` is outdated, or differs from this member.
     pub(super) fn check_peer(&self, member: MemberId) -> Result<(), Status> {
+        self.check_release(member)?;
         match self.compared(member) {
             Some((_, finding)) if self.separates(finding) => {
                 Err(Status::failed_precondition(DIFFERS))
@@ -271,4 +290,29 @@ impl Findings {
 
 fn process_of(metadata: &MetadataMap) -> Option<u64> {
     metadata.get(PROCESS)?.to_str().ok()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_outdated_member_is_refused_until_a_new_process_calls() {
+        let findings = Findings::new(1, SharedTrail::default(), &Registry::new());
+        let member = MemberId(2);
+        let call = |process: u64| {
+            let mut metadata = MetadataMap::new();
+            metadata.insert(PROCESS, process.into());
+            findings.check_process(member, &metadata, None)?;
+            findings.check_caller(member, &metadata)
+        };
+        let nameless = findings.check_process(member, &MetadataMap::new(), None);
+        call(7).unwrap();
+        findings.set_outdated(member, true);
+        for refused in [nameless, call(7), findings.check_peer(member)] {
+            assert!(refused.unwrap_err().message().ends_with("upgrade that member to 1.0.2 first"));
+        }
+        call(8).unwrap();
+        findings.check_peer(member).unwrap();
+    }
 }

@@ -66,7 +66,7 @@ impl ForwardedBatches {
         response(written).await
     }
 
-    /// Appends a batch of a member of an earlier release, which never sends one twice.
+    /// Appends a batch that came by `Propose`, which its sender never repeats.
     pub(super) async fn append(&self, record: Bytes) -> Result<ProposeAnswer, Status> {
         let proposal = read(record)?;
         let admitted = self.shared.fenced.admit(&proposal.batch().requests).await;

@@ -1,8 +1,8 @@
 //! Sends many heartbeats in one call of `Append`, because opening a call costs more than a heartbeat.
 //!
 //! The header [`HEARTBEATS`] requests a response to each message, even if it repeats the last one. The
-//! follower confirms that with the same header, and checks the call's headers again for each message.
-//! A release before 0.13.0 does neither, and gets a call for each heartbeat.
+//! follower checks the call's headers again for each message. It also echoes the header, without which
+//! a leader of 1.0.2 opens a call for each heartbeat.
 
 use std::time::{Duration, Instant};
 
@@ -66,10 +66,9 @@ impl HeartbeatCall {
         let mut request =
             Request::new(tokio_stream::once(heartbeat).chain(ReceiverStream::new(later)));
         mark(request.metadata_mut());
-        let (metadata, mut responses, _) = client.append(request).await?.into_parts();
-        let requests = is_marked(&metadata).then_some(requests);
+        let mut responses = client.append(request).await?.into_inner();
         let response = responses.message().await?;
-        self.0 = requests.map(|requests| Open { requests, responses, since: now, lineage });
+        self.0 = Some(Open { requests, responses, since: now, lineage });
         Ok(response)
     }
 }

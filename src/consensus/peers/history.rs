@@ -12,6 +12,7 @@ use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 
 use super::admission::is_second_process_error;
 use super::findings::Findings;
+use super::outdated;
 use crate::applying::apply::Durable;
 use crate::applying::trail::SharedTrail;
 use crate::error::ConsensusError;
@@ -149,9 +150,9 @@ impl HistoryGuard {
     /// Notes that the store is about to take entries or a snapshot from the caller. Fails while the
     /// caller would hold this store to the acknowledgements of a former one.
     pub(super) fn follow(&self, from: MemberId, metadata: &MetadataMap) -> Result<(), Status> {
-        let leader = caller(from, metadata);
+        let leader = caller(from, metadata)?;
         let own = self.0.member;
-        let known = leader.store.as_ref().and_then(|store| store.lineage.incarnations.get(&own));
+        let known = leader.store.lineage.incarnations.get(&own);
         if self.incarnation_of(own).zip(known).is_some_and(|(new, old)| supersedes(new, *old)) {
             return Err(Status::unavailable(
                 "this member has a new data directory, and rejects the leader's requests until \
@@ -291,7 +292,7 @@ impl HistoryGuard {
         metadata: &MetadataMap,
         has_peers: impl Fn() -> bool,
     ) -> Result<(), Status> {
-        let caller = caller(from, metadata);
+        let caller = caller(from, metadata)?;
         let members = self.0.reader.members();
         let roster = Roster {
             has_published: members.get(self.0.member).is_some(),
@@ -306,15 +307,15 @@ impl HistoryGuard {
             return Err(self.refuse(&caller, conflict));
         }
         let is_present = |id| !members.is_removed(id);
-        if let Some(witness) = caller.store.filter(|it| kept.record.can_learn(it, is_present)) {
-            self.update(&mut kept, |record| record.learn(&witness, is_present));
+        if kept.record.can_learn(&caller.store, is_present) {
+            self.update(&mut kept, |record| record.learn(&caller.store, is_present));
         }
         Ok(())
     }
 
     /// Keeps what a blank store must know of a peer that it cannot work with.
     fn heed(&self, kept: &mut Kept, peer: &Caller) {
-        if peer.store.as_ref().is_some_and(|witness| kept.record.heed(witness)) {
+        if kept.record.heed(&peer.store) {
             self.update(kept, |_| ());
         }
     }
@@ -349,7 +350,7 @@ impl HistoryGuard {
             }
             Conflict::OtherHistory => {
                 let own = describe(&self.witness());
-                let theirs = caller.store.as_ref().map_or(History::Unnamed.to_string(), describe);
+                let theirs = describe(&caller.store);
                 let reason = format!("{OTHER_HISTORY}: caller has {theirs}, receiver has {own}");
                 self.log_other_history(from, &reason);
                 let mut status = Status::failed_precondition(reason);
@@ -378,7 +379,9 @@ impl HistoryGuard {
 
     /// Notes that `by` has refused a call of this member for its history.
     pub(super) fn was_refused(&self, by: MemberId, status: &Status) {
-        self.heed(&mut self.0.kept.lock(), &caller(by, status.metadata()));
+        if let Ok(refuser) = caller(by, status.metadata()) {
+            self.heed(&mut self.0.kept.lock(), &refuser);
+        }
         self.0.refusals.inc();
         self.log_other_history(by, status.message());
     }
@@ -470,13 +473,13 @@ fn headers(record: &HistoryRecord) -> Vec<(&'static str, AsciiMetadataValue)> {
     record.witness().headers().filter_map(|(name, text)| Some((name, text.parse().ok()?))).collect()
 }
 
-fn caller(member: MemberId, metadata: &MetadataMap) -> Caller {
+fn caller(member: MemberId, metadata: &MetadataMap) -> Result<Caller, Status> {
     let header = |name: &str| metadata.get(name)?.to_str().ok();
     let served = header(SERVED).unwrap_or("");
-    Caller {
+    Ok(Caller {
         member,
-        store: Witness::from_headers(header),
+        store: Witness::from_headers(header).ok_or_else(|| outdated::refusal(member))?,
         has_published: served.contains("caller"),
         saw_receiver_publish: served.contains("receiver"),
-    }
+    })
 }

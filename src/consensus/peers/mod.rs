@@ -18,6 +18,7 @@ mod key_hash;
 mod log_reversion;
 mod metrics;
 mod network;
+mod outdated;
 mod probe;
 mod receive_snapshot;
 mod removal;

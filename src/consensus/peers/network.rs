@@ -63,7 +63,7 @@ pub(crate) struct Network {
     pub(super) reader: Reader,
     /// Generates snapshot transfer IDs that differ from those of earlier runs.
     transfers: Arc<RequestIds>,
-    quiet: Arc<RateLimitedLog>,
+    pub(super) quiet: Arc<RateLimitedLog>,
     acknowledged: Arc<Acknowledged>,
     longer_log: Arc<AtomicBool>,
 }
@@ -268,6 +268,9 @@ impl PeerClient {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
+        if !self.network.may_replicate_to(self.target()).await {
+            return Err(self.unreachable("no response to a probe"));
+        }
         let mut client = self.client()?;
         let shared = Arc::clone(&self.network.shared);
         let target = self.target();

@@ -106,11 +106,10 @@ impl Network {
         connector.check_urls(&self.links.headers(id.0), on_error).await
     }
 
-    /// Probes a peer now, which dials it if there is no connection.
-    pub(crate) async fn reconnect(&self, id: MemberId) {
-        if let Some(channel) = self.links.to(id.0) {
-            self.probe_peer(id, channel).await;
-        }
+    /// Probes a peer now, which dials it if there is no connection. Returns whether it has responded.
+    pub(crate) async fn reconnect(&self, id: MemberId) -> bool {
+        let Some(channel) = self.links.to(id.0) else { return false };
+        self.probe_peer(id, channel).await
     }
 
     /// Queries whether a peer has lost its leader; `None` if it does not respond within `limit`.
@@ -130,7 +129,8 @@ impl Network {
         let mut client = RaftClient::new(channel);
         let limit = PING_TIMEOUTS_TO_GIVE_UP * self.links.identity().ping_timeout;
         match timeout(limit, client.probe(ProbeQuestion {})).await {
-            Ok(Ok(_)) => {
+            Ok(Ok(response)) => {
+                self.check_release(id, response.get_ref());
                 self.links.metrics().round_trip_took(id, Instant::now() - began);
                 true
             }

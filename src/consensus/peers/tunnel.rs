@@ -35,7 +35,7 @@ use etcd_proto::peer::raft_client::RaftClient;
 /// Maximum bytes in one tunnel message.
 const CHUNK: usize = 64 << 10;
 const MAX_QUEUED: usize = 4;
-/// Pause before a tunnel is offered again to a peer that refused it, for example an older release.
+/// Pause before a tunnel is offered again to a peer that refused it, for example a Go etcd.
 const RETRY_AFTER_REFUSAL: Duration = Duration::from_secs(10);
 const REFUSALS: [Code; 3] = [Code::Unimplemented, Code::FailedPrecondition, Code::PermissionDenied];
 /// Maximum concurrent calls in one tunnel, as on any peer connection.

@@ -5,7 +5,7 @@ use tonic::{Code, Response, Status};
 use crate::peers::PeerChannel;
 use crate::raft::types::Proposal;
 use etcd_proto::peer::raft_client::RaftClient;
-use etcd_proto::peer::{ForwardRequest, ProposeAnswer, ProposeRequest, ReadIndexRequest};
+use etcd_proto::peer::{ForwardRequest, ProposeAnswer, ReadIndexRequest};
 
 /// The result of forwarding a batch to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,35 +19,21 @@ pub(crate) enum Forwarded {
 }
 
 /// Sends a batch to the leader with a call that may be repeated, and waits until it is committed or
-/// refused. `None` if the leader's release lacks that call.
+/// refused.
 pub(crate) async fn forward(
     channel: Option<PeerChannel>,
     request: ForwardRequest,
     proposal: &Proposal,
-) -> Option<Forwarded> {
-    let Some(channel) = channel else { return Some(Forwarded::NotTaken) };
-    match RaftClient::new(channel).forward(request).await {
-        Err(status) if status.code() == Code::Unimplemented => None,
-        response => Some(read_response(response, proposal)),
-    }
-}
-
-/// Like [`forward`], for a leader of an earlier release, which appends every copy that it gets.
-pub(crate) async fn propose(channel: Option<PeerChannel>, proposal: &Proposal) -> Forwarded {
-    let Some(channel) = channel else { return Forwarded::NotTaken };
-    let request = ProposeRequest { record: proposal.record().clone() };
-    read_response(RaftClient::new(channel).propose(request).await, proposal)
-}
-
-fn read_response(
-    response: Result<Response<ProposeAnswer>, Status>,
-    proposal: &Proposal,
 ) -> Forwarded {
+    let Some(channel) = channel else { return Forwarded::NotTaken };
+    let response = RaftClient::new(channel).forward(request).await;
     match response.map(Response::into_inner) {
         Ok(ProposeAnswer { not_leader: true, .. }) => Forwarded::NotTaken,
         Ok(ProposeAnswer { entry: 0, .. }) => Forwarded::MayBe,
         Ok(ProposeAnswer { entry, .. }) => Forwarded::Committed(entry),
         Err(status) if never_sent(&status) => Forwarded::NotTaken,
+        // Something else than a member, such as a proxy, has responded at the leader's URL.
+        Err(status) if status.code() == Code::Unimplemented => Forwarded::NotTaken,
         Err(status) => {
             tracing::warn!(
                 code = ?status.code(),

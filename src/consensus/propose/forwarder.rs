@@ -1,12 +1,10 @@
 //! Brings a follower's batches to the leader, also across broken connections.
 //!
 //! A call that breaks off may or may not have delivered its batch. So the call is repeated, and the
-//! leader drops the copies (`sessions.rs`). A leader of an earlier release cannot, and gets each
-//! batch only once.
+//! leader drops the copies (`sessions.rs`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -29,8 +27,6 @@ pub(super) struct Forwarder {
     links: Links,
     session: u64,
     sequences: Mutex<Sequences>,
-    /// The last term whose leader turned out to lack the method `Forward`.
-    unsupported_in: AtomicU64,
 }
 
 #[derive(Default)]
@@ -69,8 +65,7 @@ impl Drop for Sequence<'_> {
 impl Forwarder {
     pub(super) fn new(shared: Arc<Shared>, links: Links) -> Self {
         let session = getrandom::u64().unwrap_or_else(|_| unix_time().as_nanos() as u64);
-        let (sequences, unsupported_in) = Default::default();
-        Self { shared, links, session, sequences, unsupported_in }
+        Self { shared, links, session, sequences: Mutex::default() }
     }
 
     /// Forwards a batch to the leader of `term`. `None` if that term has ended without a response,
@@ -81,27 +76,20 @@ impl Forwarder {
         term: u64,
         proposal: &Proposal,
     ) -> Option<Forwarded> {
-        if self.unsupported_in.load(Ordering::Relaxed) != term {
-            let forwarded = tokio::select! {
-                biased;
-                () = self.shared.waiters.term_ended(term) => return None,
-                forwarded = self.repeat_until_known(leader, term, proposal) => forwarded,
-            };
-            if forwarded.is_some() {
-                return forwarded;
-            }
+        tokio::select! {
+            biased;
+            () = self.shared.waiters.term_ended(term) => None,
+            forwarded = self.repeat_until_known(leader, term, proposal) => Some(forwarded),
         }
-        Some(forward_to_leader::propose(self.links.to(leader.0), proposal).await)
     }
 
     /// Calls `Forward` until the batch is committed, certainly not appended, or no longer awaited.
-    /// `None` if the leader lacks that method and has certainly not got the batch.
     async fn repeat_until_known(
         &self,
         leader: MemberId,
         term: u64,
         proposal: &Proposal,
-    ) -> Option<Forwarded> {
+    ) -> Forwarded {
         let sequence = Sequence::next(&self.sequences);
         let call = || {
             let request = ForwardRequest {
@@ -113,26 +101,20 @@ impl Forwarder {
             };
             forward_to_leader::forward(self.links.to(leader.0), request, proposal)
         };
-        let mut last = call().await;
-        if last != Some(Forwarded::MayBe) {
-            return self.note_support(term, last);
+        let first = call().await;
+        if first != Forwarded::MayBe {
+            return first;
         }
         // From here on a refusal proves nothing: an earlier call may have arrived, or still arrive.
         let mut backoff = Backoff::new(FIRST_PAUSE, self.shared.limits.election / 4);
-        while matches!(last, Some(Forwarded::MayBe | Forwarded::NotTaken)) {
+        loop {
             tokio::time::sleep(backoff.next_pause()).await;
             if !self.shared.waiters.is_awaited(proposal.batch().id) {
-                return Some(Forwarded::MayBe);
+                return Forwarded::MayBe;
             }
-            last = call().await;
+            if let committed @ Forwarded::Committed(_) = call().await {
+                return committed;
+            }
         }
-        self.note_support(term, last).or(Some(Forwarded::MayBe))
-    }
-
-    fn note_support(&self, term: u64, response: Option<Forwarded>) -> Option<Forwarded> {
-        if response.is_none() {
-            self.unsupported_in.store(term, Ordering::Relaxed);
-        }
-        response
     }
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::join_all;
 use tokio::time::sleep;
 
@@ -16,8 +17,8 @@ use crate::raft::types::Proposal;
 use crate::testing::put;
 use etcd_proto::etcdserverpb::RangeRequest;
 use etcd_proto::internal::{ProposalBatch, Request};
-use etcd_proto::peer::ForwardRequest;
 use etcd_proto::peer::raft_client::RaftClient;
+use etcd_proto::peer::{ForwardRequest, ProposeRequest};
 use etcd_state::auth::Caller;
 
 /// Long enough for a commit on open links, and too short for any timeout.
@@ -51,14 +52,14 @@ pub(super) async fn play(seed: u64, dir: &Path) -> Result<String, String> {
         // First, because a member that has sent a snapshot keeps its log for a while.
         cluster.term_ends_inside_a_snapshot().await;
         for step in STEPS {
-            assert_eq!(cluster.connection_breaks(step, "reset").await, (Ok(()), 1), "{step:?}");
+            assert_eq!(cluster.connection_breaks(step).await, (Ok(()), 1), "{step:?}");
             cluster.leader_restarts(step).await;
         }
         cluster.leader_is_deposed().await;
         for quarters in [3, 7, 10] {
             cluster.partition_ends(ELECTION * quarters / 4).await;
         }
-        cluster.leader_is_of_an_earlier_release().await;
+        cluster.propose_is_served().await;
         Ok(format!("{:?}", world.now()))
     };
     tokio::select! {
@@ -70,6 +71,13 @@ pub(super) async fn play(seed: u64, dir: &Path) -> Result<String, String> {
 
 async fn write(member: &Running, key: &str) -> Result<(), ProposeError> {
     member.node.proposer().propose(put(key.to_owned(), "1")).await.map(drop)
+}
+
+/// The WAL record of a batch that writes `key`.
+fn record_of(key: &'static str, id: u64) -> Bytes {
+    let mut request = Request { op: Some(put(key, "1")), ..Request::default() };
+    Caller::Member.sign(&mut request);
+    Proposal::new(ProposalBatch { origin: 1, id, requests: vec![request] }).record().clone()
 }
 
 impl Cluster {
@@ -109,10 +117,7 @@ impl Cluster {
         let channel = member.node.peer(self.slots[&leader].id);
         let term = member.node.status().term;
         let call = |key: &'static str, term, sequence| {
-            let mut request = Request { op: Some(put(key, "1")), ..Request::default() };
-            Caller::Member.sign(&mut request);
-            let batch = ProposalBatch { origin: 1, id: sequence, requests: vec![request] };
-            let record = Proposal::new(batch).record().clone();
+            let record = record_of(key, sequence);
             let request = ForwardRequest { record, term, session: 1, sequence, oldest: sequence };
             let mut client = RaftClient::new(channel.clone().unwrap());
             async move { client.forward(request).await.unwrap().into_inner() }
@@ -129,9 +134,9 @@ impl Cluster {
 
     /// Resets the connections of a follower that writes. Returns the result, and how often the write
     /// was applied.
-    async fn connection_breaks(&self, step: Step, name: &str) -> (Result<(), ProposeError>, i64) {
+    async fn connection_breaks(&self, step: Step) -> (Result<(), ProposeError>, i64) {
         let roles = self.roles().await;
-        let key = format!("{name}/{step:?}");
+        let key = format!("reset/{step:?}");
         let member = self.running(roles.follower).unwrap();
         self.hold_at(step, roles);
         let fault = async {
@@ -225,14 +230,16 @@ impl Cluster {
         assert_eq!(self.writes_of(&key).await, 1, "{key}");
     }
 
-    async fn leader_is_of_an_earlier_release(&mut self) {
-        for index in self.indexes() {
-            self.crash(index, Crash::Process);
-        }
-        self.slots.values_mut().for_each(|slot| slot.lacks_forward = true);
-        self.start_all().await;
-        let unknown = (Err(ProposeError::TimeoutConnectionLost), 0);
-        assert_eq!(self.connection_breaks(Step::NotDelivered, "earlier").await, unknown);
-        assert_eq!(self.connection_breaks(Step::Committed, "earlier").await, (Ok(()), 1));
+    /// A follower of 1.0.2 may fall back to this method.
+    async fn propose_is_served(&self) {
+        let Roles { leader, follower, other } = self.roles().await;
+        let propose = async |to: usize| {
+            let channel = self.running(follower).unwrap().node.peer(self.slots[&to].id).unwrap();
+            let request = ProposeRequest { record: record_of("proposed", 9) };
+            RaftClient::new(channel).propose(request).await.unwrap().into_inner()
+        };
+        assert!(propose(other).await.not_leader);
+        assert!(propose(leader).await.entry > 0);
+        assert_eq!(self.writes_of("proposed").await, 1);
     }
 }

@@ -10,7 +10,6 @@ use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::service::Routes;
-use tower::util::MapRequest;
 
 use super::disk::SimDisk;
 use super::network::{Network, SimulatedDialer, address};
@@ -74,8 +73,6 @@ pub(super) struct Slot {
     pub(super) dir: PathBuf,
     pub(super) lives: u32,
     pub(super) pace: Arc<Mutex<DiskLatency>>,
-    /// Whether the member starts without the peer method `Forward`, like an earlier release.
-    pub(super) lacks_forward: bool,
 }
 
 pub(super) struct Log {
@@ -137,7 +134,6 @@ impl Slot {
             dir: cluster.dir.join(format!("{index}-0")),
             lives: 0,
             pace: Arc::new(Mutex::new(DiskLatency::FAST)),
-            lacks_forward: false,
         }
     }
 
@@ -213,7 +209,7 @@ impl Slot {
             supervisor: supervisor.clone(),
             registry,
         });
-        serve(&supervisor, &node, &lessor, come, self.lacks_forward);
+        serve(&supervisor, &node, &lessor, come);
         self.watch_terms(&supervisor, &node);
         let dead = watch::Sender::new(false);
         Ok(Arc::new(Running {
@@ -405,19 +401,12 @@ fn serve(
     node: &Node,
     lessor: &Lessor,
     mut come: tokio::sync::mpsc::UnboundedReceiver<Connection>,
-    lacks_forward: bool,
 ) {
     let routes = Routes::new(node.peers().server())
         .add_service(lessor.server(node.peers().clone()))
         .prepare();
     node.peers().serve_tunnels(routes.clone());
-    let route = move |mut request: http::Request<hyper::body::Incoming>| {
-        if lacks_forward && request.uri().path() == "/peer.Raft/Forward" {
-            *request.uri_mut() = http::Uri::from_static("/peer.Raft/Unknown");
-        }
-        request
-    };
-    let service = TowerToHyperService::new(MapRequest::new(routes, route));
+    let service = TowerToHyperService::new(routes);
     let owner = supervisor.clone();
     supervisor.spawn("peers", Stage::Serving, async move {
         while let Some(connection) = come.recv().await {

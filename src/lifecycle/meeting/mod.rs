@@ -10,8 +10,7 @@ use etcd_base::types::ids::MemberId;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Caller {
     pub member: MemberId,
-    /// `None` from a release before 0.4.0.
-    pub store: Option<Witness>,
+    pub store: Witness,
     /// Whether the caller's state has its own publication, and that of the receiver.
     pub has_published: bool,
     pub saw_receiver_publish: bool,
@@ -47,12 +46,10 @@ impl HistoryRecord {
         if roster.has_removed_caller && !self.is_unrelated_to(caller) {
             return Some(Conflict::Removed);
         }
-        // Nobody joins without the knowledge of a sole member. This also stops the releases that
-        // send no lineage.
+        // Nobody joins without the knowledge of a sole member.
         if roster.is_alone && caller.history() != self.lineage.history {
             return Some(Conflict::OtherHistory);
         }
-        let store = caller.store.as_ref()?;
         let own = Party {
             member: self.identity.member,
             lineage: &self.lineage,
@@ -62,8 +59,8 @@ impl HistoryRecord {
         };
         own.conflict_with(Party {
             member: caller.member,
-            lineage: &store.lineage,
-            origin: store.origin.as_ref(),
+            lineage: &caller.store.lineage,
+            origin: caller.store.origin.as_ref(),
             has_published: caller.has_published,
             saw_other_publish: caller.saw_receiver_publish,
         })
@@ -86,7 +83,7 @@ impl HistoryRecord {
     /// history has removed the ID of such a caller says nothing about the caller.
     fn is_unrelated_to(&self, caller: &Caller) -> bool {
         let theirs = caller.history();
-        let origin = caller.store.as_ref().and_then(|store| store.origin.as_ref());
+        let origin = caller.store.origin.as_ref();
         theirs.differs_from(self.lineage.history) && theirs.id() != self.previous
             || theirs.id().is_none() && origins_agree(self.origin.as_ref(), origin) == Some(false)
     }
@@ -94,7 +91,7 @@ impl HistoryRecord {
 
 impl Caller {
     pub fn history(&self) -> History {
-        self.store.as_ref().map_or(History::Unnamed, |store| store.lineage.history)
+        self.store.lineage.history
     }
 }
 

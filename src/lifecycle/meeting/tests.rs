@@ -80,7 +80,7 @@ fn meet(
     let lineage = Lineage::parse(theirs.lineage).unwrap();
     let caller = Caller {
         member: MemberId(2),
-        store: Some(Witness { lineage, origin: Origin::parse(their_origin) }),
+        store: Witness { lineage, origin: Origin::parse(their_origin) },
         has_published: theirs.served.contains(&2),
         saw_receiver_publish: theirs.served.contains(&1),
     };

@@ -39,7 +39,7 @@ pub(super) fn next_step(facts: &Facts, pod: &PodFacts, member: &RunningMember) -
         None => report(pod, (own != History::Blank).then_some(own))?,
     }
     let pods = pods_in_doubt(record, member);
-    // Pods of releases before 0.13.0 report no store.
+    // A pod that cannot reach the Kubernetes API reports no store, but its member can confirm it.
     if member.is_current
         || pods.is_empty()
         || pods.iter().all(|it| member.pods.contains(it)) && all_members_agree(facts, member)?

@@ -67,9 +67,7 @@ pub enum Objection {
          recover` on that member's machine, and do not specify a backup"
     )]
     Newer { name: String, revision: i64 },
-    #[error(
-        "{0} is running an earlier release or is not responding, so its data cannot be compared"
-    )]
+    #[error("{0} is not responding, so its data cannot be compared")]
     Uncompared(String),
     #[error(
         "{0} has data and is not among the backup's members, so the backup may belong to another cluster"

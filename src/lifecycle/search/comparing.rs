@@ -21,9 +21,6 @@ impl World {
     pub(super) fn finding(&self, one: usize, other: usize) -> Finding {
         let [own, theirs] = [one, other].map(|machine| &self.store(machine).log);
         let index = own.entries.count().min(theirs.entries.count());
-        if self.machines[one].is_previous_release || self.machines[other].is_previous_release {
-            return Finding::NotCompared;
-        }
         if own.entries != theirs.entries {
             let excerpt = theirs.entries.trail().excerpt(own.entries.count());
             if let Some(index) = own.entries.trail().fork_from(&excerpt) {
@@ -58,7 +55,7 @@ impl World {
         // The indexes of a restored store do not continue those of another source.
         own != theirs
             && logs[0].snapshot == logs[1].snapshot
-            && !self.has_bug(follower, Bug::AppliedEntriesAreReplaced)
+            && !self.has_bug(Bug::AppliedEntriesAreReplaced)
             && own.trail().rules_out(term, theirs.count() + 1)
     }
 

@@ -40,7 +40,6 @@ pub(super) enum Accident {
     /// All pods stop, so that they can miss a request.
     Outage,
     FewerReplicas,
-    PreviousRelease,
 }
 
 /// How long the ordinary steps are.
@@ -257,7 +256,6 @@ impl World {
             (Accident::RotatedCas, machine.runs && is_replica && self.release.secret.is_some()),
             (Accident::Outage, is_pods && is_first),
             (Accident::FewerReplicas, is_pods && index > 0),
-            (Accident::PreviousRelease, is_empty && !machine.is_previous_release),
         ];
         let possible = possible.into_iter().filter(|(_, is_possible)| *is_possible);
         events.extend(possible.map(|(accident, _)| Event::Strike(accident, index, Group(0))));
@@ -372,7 +370,7 @@ impl World {
             Accident::FailedFirstStart => {
                 let remains = Remains { member_dir: MemberDir::Begun, ..Remains::default() };
                 let counts = Contents::Empty(remains).holds_data()
-                    || self.has_bug(index, Bug::FailedStartCountsAsData);
+                    || self.has_bug(Bug::FailedStartCountsAsData);
                 self.machines[index].has_failed_start = counts;
             }
             Accident::LostMemberFile => machine.file = None,
@@ -382,7 +380,6 @@ impl World {
             Accident::LostSecret => self.empty_secret(),
             Accident::RotatedCas => self.rotate_cas(index),
             Accident::FewerReplicas => self.config_map.replicas = index as u32,
-            Accident::PreviousRelease => machine.is_previous_release = true,
         }
         Ok(())
     }

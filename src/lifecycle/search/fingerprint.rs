@@ -4,7 +4,6 @@
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::entries::Entries;
-use super::properties::Exception;
 use super::world::{Disk, Line, Log, MAX_MACHINES, Machine, Setup, World, machine_of, member_id};
 use crate::Recovery;
 use crate::history::{History, Lineage};
@@ -69,12 +68,10 @@ impl World {
         if let Some((caller, to)) = &self.in_flight {
             out.member(caller.member);
             out.index(*to);
-            let witness = caller.store.as_ref().unwrap();
-            out.lineage(&witness.lineage, witness.origin.as_ref());
+            out.lineage(&caller.store.lineage, caller.store.origin.as_ref());
         }
         out.bytes.push(u8::MAX);
         out.line(self.acknowledged.filter(|_| self.keeps_write()));
-        out.bytes.extend(Exception::of_life(self).map(|exception| exception as u8));
         out.ranks_of_counts();
         xxh3_64(&out.bytes)
     }
@@ -102,13 +99,12 @@ impl World {
     }
 }
 
-fn flags(machine: &Machine) -> [bool; 10] {
+fn flags(machine: &Machine) -> [bool; 9] {
     [
         machine.runs,
         machine.is_held,
         machine.names_all,
         machine.has_failed_start,
-        machine.is_previous_release,
         machine.spare.is_some(),
         machine.swaps > 1,
         machine.has_gone_back,

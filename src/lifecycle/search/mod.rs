@@ -128,10 +128,6 @@ fn search(first: World, bounds: Bounds) -> Outcome {
 
 impl Search {
     fn expand(&mut self, state: usize, world: &World) {
-        // Further stories of such a life would show nothing new.
-        if Exception::of_life(world).is_some_and(|it| self.outcome.exceptions.contains_key(&it)) {
-            return;
-        }
         let mut leads_on = false;
         for event in world.events(self.bounds) {
             let mut next = world.clone();

@@ -65,7 +65,7 @@ impl World {
     }
 
     pub(super) fn pod_facts(&self, machine: usize) -> PodFacts {
-        let forces_restore = self.bug == Some(Bug::RestoreWaitsForNobody);
+        let forces_restore = self.has_bug(Bug::RestoreWaitsForNobody);
         PodFacts {
             ordinal: machine as u32,
             is_held: self.machines[machine].is_held,
@@ -92,7 +92,7 @@ impl World {
             self.machines[*ordinal as usize].disk != Disk::Empty(None)
                 && !self.config_map.empty.contains(ordinal)
         };
-        beyond.filter(has_claim).filter(|_| self.bug != Some(Bug::ClaimsAreNotRead)).collect()
+        beyond.filter(has_claim).filter(|_| !self.has_bug(Bug::ClaimsAreNotRead)).collect()
     }
 
     pub(super) fn history_of(&self, machine: usize) -> Option<HistoryId> {
@@ -163,7 +163,7 @@ impl World {
             let own = copy.map(|copy| copy.time);
             let cas = CaFacts {
                 copy,
-                is_current: self.bug == Some(Bug::FirstCopyRefills),
+                is_current: self.has_bug(Bug::FirstCopyRefills),
                 reports: self.release.copies.clone(),
                 is_overdue: true,
                 requests_copy: false,
@@ -234,8 +234,7 @@ impl World {
             has_quorum: self.quorum_of(machine, reached).is_some(),
             members: ids.clone().map(|id| id.0).collect(),
             pods: ids.map(|id| machine_of(id) as u32).collect(),
-            is_current: self.machines[machine].is_current
-                || self.bug == Some(Bug::EmptyRecordConfirms),
+            is_current: self.machines[machine].is_current || self.has_bug(Bug::EmptyRecordConfirms),
         };
         let mut facts = self.facts_at(machine, PodStage::Running(member));
         adapt(&mut facts);

@@ -64,49 +64,30 @@ pub(super) enum Violation {
 pub(super) enum Exception {
     UnreachableData,
     NoWitness,
-    /// A member runs 0.7.0, which knows no origins, forces without a survey and compares no data.
-    PreviousRelease,
     /// A rolled-back member compares its data only with the members of its outdated list that still
     /// list it. It stops only if at least half of that group, which includes itself, differs.
     ForgottenMembers,
 }
 
 impl Exception {
-    pub(super) const ALL: [Self; 4] =
-        [Self::UnreachableData, Self::NoWitness, Self::PreviousRelease, Self::ForgottenMembers];
+    pub(super) const ALL: [Self; 3] =
+        [Self::UnreachableData, Self::NoWitness, Self::ForgottenMembers];
 
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::UnreachableData => "unreachable data",
             Self::NoWitness => "no witness",
-            Self::PreviousRelease => "previous release",
             Self::ForgottenMembers => "forgotten members",
         }
     }
 
-    /// The exception that covers any loss in the rest of a life.
-    pub(super) fn of_life(world: &World) -> Option<Self> {
-        let has_previous = world.accidents.contains(&Accident::PreviousRelease);
-        (has_previous && world.accidents.len() > 1).then_some(Self::PreviousRelease)
-    }
-
     pub(super) fn covering(violation: Violation, world: &World) -> Option<Self> {
-        let is_marked_itself = |machine: usize| {
-            let is_lost = world.contents(machine).lost().is_some();
-            is_lost && world.machines[machine].is_previous_release
-        };
-        let of_life = Self::of_life(world);
         match violation {
             _ if world.accidents.is_empty() => None,
-            Violation::EndlessStart => None,
-            Violation::FalseVerdict => {
-                world.all().iter().any(is_marked_itself).then_some(Self::PreviousRelease)
-            }
             Violation::SecondHistory => {
                 let has_copy = world.accidents.contains(&Accident::Copy);
                 (world.setup != Setup::Pods || has_copy).then_some(Self::UnreachableData)
             }
-            _ if of_life.is_some() => of_life,
             Violation::LostWriteUnwitnessed => Some(Self::NoWitness),
             Violation::UnnoticedByStrangers => {
                 let is_copy = |it: &Accident| matches!(it, Accident::Copy | Accident::Clone);

@@ -27,7 +27,7 @@ impl World {
         log.seat(receiver.member).filter(|_| receiver.cluster == record.identity.cluster)?;
         Some(Caller {
             member: record.identity.member,
-            store: Some(record.witness()),
+            store: record.witness(),
             has_published: log.has_published(record.identity.member),
             saw_receiver_publish: log.has_published(receiver.member),
         })
@@ -53,7 +53,7 @@ impl World {
             is_alone: log.seats.iter().flatten().count() == 1,
         };
         let is_lifted = |conflict: &Conflict| {
-            self.bug == Some(Bug::ServedMemberBeginsAnew)
+            self.has_bug(Bug::ServedMemberBeginsAnew)
                 && matches!(conflict, Conflict::LostData(_) | Conflict::Suspected(_))
         };
         record.conflict_with(caller, roster).filter(|conflict| !is_lifted(conflict))
@@ -64,18 +64,17 @@ impl World {
         if !self.machines[to].runs || !self.machines[from].runs {
             return Ok(false);
         }
-        let mut witness = caller.store.clone().unwrap();
-        witness.origin.take_if(|_| self.has_bug(to, Bug::StoresHaveNoOrigin));
-        let caller = Caller { store: Some(witness), ..*caller };
+        let mut caller = caller.clone();
+        caller.store.origin.take_if(|_| self.has_bug(Bug::StoresHaveNoOrigin));
         let conflict = self.conflict(&caller, to);
         let Stored { record, log, .. } = self.store_mut(to);
         let Some(conflict) = conflict else {
-            record.learn(&caller.store.unwrap(), |id| !log.removed.contains(&id));
+            record.learn(&caller.store, |id| !log.removed.contains(&id));
             return Ok(true);
         };
-        record.heed(caller.store.as_ref().unwrap());
+        record.heed(&caller.store);
         let refuser = record.witness();
-        if conflict == Conflict::OtherHistory && !self.has_bug(from, Bug::StoresHaveNoOrigin) {
+        if conflict == Conflict::OtherHistory && !self.has_bug(Bug::StoresHaveNoOrigin) {
             self.store_mut(from).record.heed(&refuser);
         }
         if self.accidents.is_empty() && !matches!(conflict, Conflict::Suspected(_)) {
@@ -89,7 +88,7 @@ impl World {
             let identity = record.identity;
             let is_suspected = conflict == Conflict::Suspected(identity.member);
             if record.is_convicted_by(conflict)
-                || is_suspected && self.has_bug(machine, Bug::SuspicionConvicts)
+                || is_suspected && self.has_bug(Bug::SuspicionConvicts)
             {
                 self.mark_lost(machine, identity)?;
             }
@@ -166,7 +165,7 @@ impl World {
         let quorum = followers.with(leader);
         let history = self.store(leader).record.lineage.history;
         for machine in quorum.iter() {
-            let has_no_origin = self.has_bug(machine, Bug::StoresHaveNoOrigin);
+            let has_no_origin = self.has_bug(Bug::StoresHaveNoOrigin);
             let record = &mut self.store_mut(machine).record;
             record.fill(if machine == leader { History::Blank } else { history });
             record.origin.take_if(|_| has_no_origin);

@@ -142,7 +142,7 @@ impl World {
 
     fn list(&self, machine: usize) -> ListedCluster {
         let Stored { record, log, .. } = self.store(machine);
-        let witness = (!self.has_bug(machine, Bug::StoresHaveNoOrigin)).then(|| record.witness());
+        let witness = (!self.has_bug(Bug::StoresHaveNoOrigin)).then(|| record.witness());
         ListedCluster { id: record.identity.cluster, members: listed(log), witness }
     }
 
@@ -201,11 +201,10 @@ impl World {
                     Disk::Go(identity, log) => (*identity, log),
                     _ => (self.store(machine).record.identity, &self.store(machine).log),
                 };
-                let surveys =
-                    facts.flags.force_new && !self.has_bug(machine, Bug::ForcesWithoutSurvey);
+                let surveys = facts.flags.force_new && !self.has_bug(Bug::ForcesWithoutSurvey);
                 let members = if surveys { listed(log) } else { Vec::new() };
                 facts.open = Some(OpenStore { identity, is_log_empty: log.position == 0, members });
-                let term = u64::from(self.bug == Some(Bug::SurvivorIsNotCompared));
+                let term = u64::from(self.has_bug(Bug::SurvivorIsNotCompared));
                 // A filled store has a founder's position here, and a real one is beyond that.
                 let is_filled = facts.pod.is_none() && log.line.is_some();
                 facts.last_entry = Some((term, log.position + u64::from(is_filled)));
@@ -215,7 +214,7 @@ impl World {
                 facts.initial =
                     Some(Initial::Founder(founder(machine, self.initial_size(machine))));
             }
-            Step::ListMembers if self.bug == Some(Bug::ServedMemberBeginsAnew) => {
+            Step::ListMembers if self.has_bug(Bug::ServedMemberBeginsAnew) => {
                 facts.lists = Some(self.survey(known, Group(0), |it| self.list(it)));
             }
             Step::ListMembers => {
@@ -326,7 +325,7 @@ impl World {
         step: &Step,
     ) -> Checked {
         let number = self.next_number();
-        let has_no_origin = self.has_bug(machine, Bug::StoresHaveNoOrigin);
+        let has_no_origin = self.has_bug(Bug::StoresHaveNoOrigin);
         let Stored { record, log, .. } = self.store_mut(machine);
         let others =
             Group::of(log.seats.iter().flatten().map(|it| machine_of(it.id))).without(machine);

@@ -1,11 +1,8 @@
 //! The searches: of today's rules, and of each earlier rule that lost data or accused a member.
 //!
 //! The long searches of `.ci/run lives` need about 12 GB of memory and an hour of CPU time. Beside
-//! the `Bounds`, these limits keep the number of states manageable:
-//!
-//! - Pods with the built-in CAs start from a cluster that already works.
-//! - A member of the previous release counts as an accident. The search stops combining it with
-//!   another accident once it has found such a life that loses data.
+//! the `Bounds`, one limit keeps the number of states manageable: pods with the built-in CAs start from
+//! a cluster that already works.
 //!
 //! No disk or network code runs here; `tests/it/cluster/membership` covers that.
 

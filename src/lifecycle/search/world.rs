@@ -288,7 +288,6 @@ pub(super) struct Machine {
     pub(super) names_all: bool,
     /// Whether a failed first start has left what counts as data in the default directory.
     pub(super) has_failed_start: bool,
-    pub(super) is_previous_release: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -325,7 +324,6 @@ impl World {
             is_current: false,
             names_all: false,
             has_failed_start: false,
-            is_previous_release: false,
         };
         Self {
             setup,
@@ -384,14 +382,14 @@ impl World {
         disks.flatten().filter_map(Disk::log)
     }
 
-    pub(super) fn has_bug(&self, machine: usize, bug: Bug) -> bool {
-        self.bug == Some(bug) || self.machines[machine].is_previous_release
+    pub(super) fn has_bug(&self, bug: Bug) -> bool {
+        self.bug == Some(bug)
     }
 
     /// A store as a tool or a conversion leaves it, in which nobody has published.
     pub(super) fn filled(&self, identity: Identity, mut log: Log, origin: Origin) -> Disk {
         let mut record = HistoryRecord::filled(identity, origin);
-        if self.has_bug(machine_of(identity.member), Bug::StoresHaveNoOrigin) {
+        if self.has_bug(Bug::StoresHaveNoOrigin) {
             record.origin = None;
         }
         log.history = None;
@@ -405,7 +403,7 @@ impl World {
         let Disk::Go(identity, log) = self.machines[machine].disk.clone() else { return };
         let published = log.seats.iter().flatten().filter(|seat| seat.publisher.is_some());
         let mut served: BTreeSet<MemberId> = published.map(|seat| seat.id).collect();
-        if self.bug == Some(Bug::ConversionForgetsWhoServed) {
+        if self.has_bug(Bug::ConversionForgetsWhoServed) {
             served.clear();
         }
         let origin = Origin::Converted { cluster: identity.cluster, served };
@@ -415,7 +413,7 @@ impl World {
     /// The restored store of one of `count` founders.
     pub(super) fn restored(&self, machine: usize, count: usize, snapshot: Snapshot) -> Disk {
         let has_write = snapshot.has_write;
-        let revision = (has_write && self.bug != Some(Bug::RevisionsAreNotCompared)).into();
+        let revision = (has_write && !self.has_bug(Bug::RevisionsAreNotCompared)).into();
         let log = Log {
             line: Some(Line::Restored(snapshot)),
             snapshot: Some(snapshot),

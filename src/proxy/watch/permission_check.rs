@@ -44,7 +44,7 @@ type Waiting = WeakShared<BoxFuture<'static, Result<Permitted, Status>>>;
 pub(super) struct Permitted {
     /// The header of a response that was requested after the check was created.
     pub(super) header: ResponseHeader,
-    /// The client's user; `None` without authentication, and from a Go etcd or an earlier release.
+    /// The client's user; `None` without authentication, and from a Go etcd.
     pub(super) user: Option<HeaderValue>,
 }
 

@@ -133,7 +133,7 @@ async fn equal_records_raise_no_alarm_however_far_a_compaction_has_got() {
     // This member keeps compacted records long after the others have deleted them.
     cluster.launch_with(1, &["--compaction-batch-limit=1", "--compaction-sleep-interval=1s"]);
     cluster.wait_ready(0).await;
-    // Last, so that it does not lead: an earlier release would not make the comparison that is awaited.
+    // Last, so that this build leads and makes the comparison.
     cluster.restart(THIRD).await;
     let client = cluster.client(0);
     for _ in 0..3 {

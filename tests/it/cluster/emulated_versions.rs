@@ -70,7 +70,7 @@ async fn members_with_different_emulated_versions_serve_together_and_can_change_
     serves_under_every_leader(&cluster, &versions).await;
 }
 
-/// Earlier releases refuse to join a cluster whose peer port reports more than 3.5.
+/// Members of 1.0.2 refuse to join a cluster whose peer port reports more than 3.5.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_peer_port_reports_3_5_so_that_a_member_joins_at_either_emulated_version() {
     for (versions, downgrade_to) in [([NEW, OLD], "3.6"), ([OLD, NEW], "3.4")] {

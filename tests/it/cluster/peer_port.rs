@@ -1,9 +1,13 @@
 //! The peer port: its HTTP endpoints, and admission of Raft requests.
 
+use bytes::Bytes;
+use etcd::lifecycle::Witness;
 use etcd::proto::etcdserverpb::DowngradeRequest;
 use etcd::proto::peer::raft_client::RaftClient;
-use etcd::proto::peer::{AppendRequest, LogId, ProposeRequest, VoteRecord, VoteRequest};
+use etcd::proto::peer::{AppendRequest, ForwardRequest, LogId, VoteRecord, VoteRequest};
 use serde_json::{Value, json};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
@@ -123,13 +127,53 @@ async fn raft_requests_of_non_members_are_refused_with_the_reason() {
         assert_eq!(refused.0, Code::FailedPrecondition);
         assert!(refused.1.starts_with(reported), "{refused:?}");
     }
+    let outdated = request_vote(&address, &words(header.cluster_id, to, "1")).await;
+    let advice = format!(
+        "incompatible version: member {other:x} runs a release of etcd in Rust before 1.0.2; \
+         upgrade that member to 1.0.2 first"
+    );
+    assert_eq!(outdated, (Code::FailedPrecondition, advice));
     let silent = request_vote(&address, &[]).await;
     assert_eq!(silent.1, "incompatible version: not a member's call");
     let mut client = RaftClient::new(connected(&address).await);
-    let endless = ProposeRequest { record: vec![0; ENDLESS].into() };
-    assert_eq!(client.propose(endless).await.unwrap_err().code(), Code::OutOfRange);
+    let endless = ForwardRequest { record: vec![0; ENDLESS].into(), ..ForwardRequest::default() };
+    assert_eq!(client.forward(endless).await.unwrap_err().code(), Code::OutOfRange);
     put(&cluster.members[leader].client, "still", "1").await;
     assert!(cluster.term().await < TERM);
+}
+
+/// Responds to probes without a disk report, as a member of 0.20.0 does, and to nothing else.
+async fn respond_as_outdated(connection: TcpStream) -> Result<(), h2::Error> {
+    let mut connection = h2::server::handshake(connection).await?;
+    while let Some((request, mut response)) = connection.accept().await.transpose()? {
+        if request.uri().path() == "/peer.Raft/Probe" {
+            let mut body = response.send_response(::http::Response::new(()), false)?;
+            let empty_message = Bytes::from_static(&[0; 5]);
+            body.send_data(empty_message, false)?;
+            let ok = ("grpc-status".parse().unwrap(), 0.into());
+            body.send_trailers(::http::HeaderMap::from_iter([ok]))?;
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_among_outdated_ones_stops_and_says_what_to_do() {
+    let mut cluster = Cluster::found(Plan::of(3));
+    let mut outdated = JoinSet::new();
+    for member in [1, 2] {
+        let listener = TcpListener::bind(address(&cluster, member)).await.unwrap();
+        outdated.spawn(async move {
+            let mut connections = JoinSet::new();
+            while let Ok((connection, _)) = listener.accept().await {
+                connections.spawn(respond_as_outdated(connection));
+            }
+        });
+    }
+    cluster.launch(0);
+    assert!(!cluster.members[0].wait_end().success());
+    let advice = "install 1.0.2 on this member, upgrade the other members to 1.0.2";
+    eventually("the advice", || cluster.members[0].has_logged(advice).then_some(()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -138,7 +182,10 @@ async fn an_append_with_the_highest_term_or_index_changes_nothing() {
     let leader = cluster.status(cluster.leader().await).await.header.unwrap();
     let follower = cluster.follower().await;
     let to = cluster.id(follower).await;
-    for (term, index) in [(u64::MAX, 1), (leader.raft_term, u64::MAX)] {
+    let wanted = [("Host", "peer"), (Witness::LINEAGE, "wanted")];
+    let listed = http::request_with(&address(&cluster, follower), "GET", "/members", &wanted);
+    let (_, lineage) = listed.headers.iter().find(|(name, _)| name == Witness::LINEAGE).unwrap();
+    for (process, term, index) in [(1, u64::MAX, 1), (2, leader.raft_term, u64::MAX)] {
         let append = AppendRequest {
             vote: Some(VoteRecord { term, candidate: leader.member_id, committed: true }),
             previous: Some(LogId { term: leader.raft_term, index }),
@@ -150,9 +197,11 @@ async fn an_append_with_the_highest_term_or_index_changes_nothing() {
             ("x-server-from", leader.member_id),
             ("x-raft-to", to),
             ("x-etcd-rs-protocol", 1),
+            ("x-etcd-rs-process", process),
         ] {
             request.metadata_mut().insert(name, format!("{id:x}").parse().unwrap());
         }
+        request.metadata_mut().insert(Witness::LINEAGE, lineage.parse().unwrap());
         let mut client = RaftClient::new(connected(&address(&cluster, follower)).await);
         let mut responses = client.append(request).await.unwrap().into_inner();
         assert_eq!(responses.message().await.unwrap(), None);

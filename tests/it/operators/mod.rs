@@ -8,4 +8,4 @@ mod data_directory;
 mod failed_first_start;
 mod go_data_directory;
 mod image;
-mod v2;
+pub(crate) mod v2;

@@ -27,19 +27,15 @@ use etcd_proto::internal::Authenticate;
 use etcd_proto::internal::request::Op;
 use etcd_state::auth::{Auth, Caller, has_no_password};
 use etcd_state::logins::{Provider, prefix};
-use etcd_state::membership::AUTH_LEVEL;
 use etcd_state::{Demand, Response};
 use etcd_storage::bbolt::write::MAX_KEY_BYTES;
 
-/// Proposes a change of users or roles, provided that every member's release can apply it.
+/// Proposes a change of users or roles.
 async fn change(
     shared: &Arc<Shared>,
     credentials: &CallCredentials,
     op: Op,
 ) -> Result<Option<ResponseHeader>, Status> {
-    if !shared.backend.reader.members().all_understand(AUTH_LEVEL) {
-        return Err(errors::not_capable());
-    }
     // Names become bbolt keys in a snapshot file.
     if let Op::UserAdd(AuthUserAddRequest { name, .. }) | Op::RoleAdd(AuthRoleAddRequest { name }) =
         &op

@@ -15,7 +15,6 @@ use etcd_proto::load::{
     LimitDeleteRequest, LimitDeleteResponse, LimitListRequest, LimitListResponse, LimitSetRequest,
     LimitSetResponse,
 };
-use etcd_state::membership::LIMITS_LEVEL;
 use etcd_state::{Response, limits};
 
 pub(crate) async fn set(
@@ -27,9 +26,6 @@ pub(crate) async fn set(
     let limit = request.limit.unwrap_or_default();
     let subject = limits::check(&limit).map_err(errors::of_limit)?.clone();
     wait_until_current(backend, false).await?;
-    if let Some(member) = backend.reader.members().first_below(LIMITS_LEVEL) {
-        return Err(errors::limits_unsupported(member));
-    }
     let (revision, _) = decide(&shared, &credentials, Op::LimitSet(limit)).await?;
     let warnings = warning(backend, &subject).map(str::to_owned).into_iter().collect();
     Ok(LimitSetResponse { header: header::at(backend, revision), warnings })

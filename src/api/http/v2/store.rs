@@ -24,7 +24,6 @@ use etcd_proto::etcdserverpb::{
 };
 use etcd_proto::internal::TrimV2;
 use etcd_proto::internal::request::Op;
-use etcd_state::membership::TRIM_V2_LEVEL;
 use etcd_state::{Response, quota};
 
 /// Poll interval of a v2 write that waits for old v2 history to be deleted to free quota.
@@ -155,7 +154,7 @@ impl Store {
             recent.forget_up_to(reader.v2_trimmed());
             recent.add(revision, bytes, free, members.present().count() as u64)
         };
-        let Some(revision) = due.filter(|_| members.all_understand(TRIM_V2_LEVEL)) else { return };
+        let Some(revision) = due else { return };
         if let Err(error) = self.backend.proposer.propose(Op::TrimV2(TrimV2 { revision })).await {
             tracing::debug!(%error, revision, "failed to trim the v2 event history");
         }

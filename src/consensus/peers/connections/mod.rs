@@ -113,6 +113,10 @@ impl Links {
         self.inner.supervisor.stop_token(Stage::Consensus)
     }
 
+    pub(super) fn supervisor(&self) -> &Supervisor {
+        &self.inner.supervisor
+    }
+
     pub(super) fn metrics(&self) -> &PeerMetrics {
         &self.inner.metrics
     }

@@ -188,7 +188,7 @@ impl SnapshotReceiver {
             last_log_id: last_log_id.map_err(|error| broken(&error))?,
             last_membership: last_membership.map_err(|error| broken(&error))?.unwrap_or_default(),
         };
-        // A leader of an earlier release sends its snapshot without a comparison.
+        // As with appends, this member does not rely on the leader's comparison.
         if let Some(last) = meta.last_log_id
             && self.findings.trail().with(|it| it.rules_out(last.leader_id.term, position(last)))
         {

@@ -8,11 +8,12 @@ use tempfile::TempDir;
 use tonic::Request;
 
 use super::*;
-use crate::peers::admission;
+use crate::peers::{admission, findings};
 use crate::{Bootstrap, Node, Parts, PeerIdentity, Settings};
 use etcd_base::tasks::Supervisor;
 use etcd_base::telemetry::metrics::Registry;
 use etcd_base::types::ids::ClusterId;
+use etcd_lifecycle::Witness;
 use etcd_proto::peer::raft_client::RaftClient;
 use etcd_proto::peer::snapshot_answer::Answer;
 use etcd_proto::peer::snapshot_piece::Part;
@@ -79,6 +80,8 @@ async fn send(node: &Node, vote: Vote, transfer: u64, chunks: &[Bytes]) -> Vec<A
         (admission::FROM, "2"),
         (admission::TO, "1"),
         (admission::PROTOCOL, admission::VERSION),
+        (Witness::LINEAGE, "unnamed"),
+        (findings::PROCESS, "1"),
     ] {
         request.metadata_mut().insert(name, value.parse().unwrap());
     }

@@ -2,14 +2,11 @@
 
 use crate::auth::{Auth, Caller};
 use crate::limits::{LimitError, MAX_LIMITS};
-use crate::membership::LIMITS_LEVEL;
 use crate::tests::auth::{store_with_auth, user};
 use crate::tests::support::{Store, prefix_subject, put, quota};
 use crate::tests::transfer::receive;
 use crate::{ApplyError, Response};
-use etcd_base::types::ids::MemberId;
 use etcd_proto::etcdserverpb::{AlarmType, AuthUserGrantRoleRequest};
-use etcd_proto::internal::MemberAttributes;
 use etcd_proto::internal::request::Op;
 use etcd_proto::load::subject::Kind;
 use etcd_proto::load::{Limit, Subject};
@@ -121,22 +118,4 @@ fn limits_are_hashed_stored_and_sent_but_leave_the_hash_of_keys() {
     }
     store.batch(all.into_iter().map(|limit| Op::LimitDelete(limit.subject.unwrap())).collect());
     assert!(!store.reader.has_rates() && stored(&store).is_empty());
-}
-
-#[test]
-fn limits_wait_for_members_that_are_older_or_have_not_started() {
-    let mut store = Store::new();
-    store.configure(&[1, 2]);
-    for (member_id, level, below) in [
-        (1, LIMITS_LEVEL, Some(MemberId(2))),
-        (2, LIMITS_LEVEL - 1, Some(MemberId(2))),
-        (2, LIMITS_LEVEL, None),
-    ] {
-        store.run(Op::MemberAttributes(MemberAttributes {
-            member_id,
-            level,
-            ..Default::default()
-        }));
-        assert_eq!(store.reader.members().first_below(LIMITS_LEVEL), below);
-    }
 }

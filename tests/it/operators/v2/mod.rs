@@ -18,7 +18,7 @@ fn etcdctl_v2() -> Command {
 
 /// Runs `etcdctl` of API version 2 against one member, with the cluster's certificates if it has
 /// any.
-fn run_at(cluster: &Cluster, member: usize, words: &[&str]) -> Output {
+pub(crate) fn run_at(cluster: &Cluster, member: usize, words: &[&str]) -> Output {
     let flags = cluster.client_flags().into_iter().map(|flag| {
         flag.replace("--cacert=", "--ca-file=")
             .replace("--cert=", "--cert-file=")
