@@ -17,6 +17,7 @@ use serde_json::json;
 
 use super::harness::state::State;
 use super::harness::{Archive, assert_mentions, endpoint};
+use crate::support::age_identity::age_identity;
 use crate::support::files::unpack;
 use crate::support::wait::eventually;
 
@@ -34,21 +35,9 @@ const RECIPIENT: &str =
     "--encrypt-to=age1nm8s57pg6paaa6eyw7quyasd3qgrzvjn5ygt3l8ap8waunhe4qtqpjw2f4";
 const IDENTITY: &str = "--identity=archive.key";
 
-/// An age identity that protects nothing: 51 times the digit 1 and a 0, in Bech32 (BIP 173).
+/// An age identity that protects nothing: its key repeats the bits 00001.
 fn test_identity() -> String {
-    const DIGITS: &[u8] = b"qpzry9x8gf2tvdw0s3jn54khce6mua7l";
-    const GENERATOR: [u32; 5] = [0x3b6a_57b2, 0x2650_8e6d, 0x1ea1_19fa, 0x3d42_33dd, 0x2a14_62b3];
-    let prefix = "age-secret-key-";
-    let mut data = [vec![1; 51], vec![0]].concat();
-    let expanded =
-        prefix.bytes().map(|it| it >> 5).chain([0]).chain(prefix.bytes().map(|it| it & 31));
-    let checksum = 1 ^ expanded.chain(data.clone()).chain([0; 6]).fold(1_u32, |sum, value| {
-        let used = GENERATOR.iter().enumerate().filter(|(bit, _)| sum >> (25 + bit) & 1 == 1);
-        used.fold((sum & 0x1ff_ffff) << 5 ^ u32::from(value), |sum, (_, term)| sum ^ term)
-    });
-    data.extend((0..6).rev().map(|position| (checksum >> (5 * position) & 31) as u8));
-    let data: String = data.iter().map(|digit| char::from(DIGITS[usize::from(*digit)])).collect();
-    format!("{prefix}1{data}").to_uppercase()
+    age_identity(&std::array::from_fn(|index| [0x08, 0x42, 0x10, 0x84, 0x21][index % 5]))
 }
 
 fn open(sample: &str, name: &str) -> Archive {

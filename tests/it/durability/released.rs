@@ -294,8 +294,9 @@ fn inspect_wal(data: &Path, key: Option<&str>) {
 }
 
 fn open_all(stores: &Path) {
-    let mut packed: Vec<_> = listed(stores).iter().flat_map(|version| listed(version)).collect();
-    // Other tests open the archives, the audit logs and the samples that are not packed.
+    let versions = listed(stores).into_iter().filter(|path| path.is_dir());
+    let mut packed: Vec<_> = versions.flat_map(|version| listed(&version)).collect();
+    // Other tests open the archives, the audit logs and the samples that are sealed or not packed.
     packed.retain(|path| {
         let name = path.file_name().unwrap().to_str().unwrap();
         let is_packed = path.extension().is_some_and(|end| end == "tgz");

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use etcd::types::clock::unix_time;
 use tempfile::TempDir;
 
 use crate::support::preload;
@@ -26,9 +27,18 @@ impl ClockOffset {
     }
 
     pub(crate) fn set(&self, ahead: Duration) {
+        self.write(ahead.as_secs().cast_signed());
+    }
+
+    /// Makes the programs see this Unix time now. Their clock runs on from there.
+    pub(crate) fn set_time(&self, seconds: i64) {
+        self.write(seconds - unix_time().as_secs().cast_signed());
+    }
+
+    fn write(&self, seconds: i64) {
         // Write and rename, so that no program reads a partial number.
         let beside = self.dir.path().join("next");
-        std::fs::write(&beside, ahead.as_secs().to_string()).unwrap();
+        std::fs::write(&beside, seconds.to_string()).unwrap();
         std::fs::rename(beside, self.file()).unwrap();
     }
 
@@ -43,7 +53,7 @@ impl ClockOffset {
 }
 
 /// The `LD_PRELOAD` library built from `clock.c`.
-fn library() -> &'static Path {
+pub(crate) fn library() -> &'static Path {
     static LIBRARY: OnceLock<PathBuf> = OnceLock::new();
     LIBRARY.get_or_init(|| preload::build("clock", "support/clock.c"))
 }

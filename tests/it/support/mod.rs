@@ -1,5 +1,6 @@
 //! Shared test helpers: child processes, clusters, clients, polling, and the location of real etcd.
 
+pub(crate) mod age_identity;
 pub(crate) mod allowed;
 pub(crate) mod backup_unit;
 pub(crate) mod bare_http2;

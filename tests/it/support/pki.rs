@@ -21,8 +21,13 @@ impl Pki {
     /// Creates a CA in `ca.crt`, an untrusted CA in `stranger.crt`, and the key pairs `server`,
     /// `client`, `expired` and `unknown` (signed by the untrusted CA).
     pub(crate) fn new() -> Self {
+        Self::with_ca_validity(valid())
+    }
+
+    /// Like [`Self::new`], with other dates in `ca.crt`.
+    pub(crate) fn with_ca_validity(validity: Validity) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let ca = Ca::create("test authority", valid()).unwrap();
+        let ca = Ca::create("test authority", validity).unwrap();
         let stranger = Ca::create("stranger", valid()).unwrap();
         let pki = Self { dir, ca };
         write_certificate(&pki.file("ca.crt"), pki.ca.certificate()).unwrap();

@@ -5,11 +5,12 @@ use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use etcd::certs::Purpose;
+use etcd::certs::{Purpose, Validity};
 use etcd::config::{Tls, TlsLimits};
 use etcd::transport::Material;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
@@ -86,8 +87,10 @@ pub(crate) struct Api {
 impl Api {
     /// Serves the objects as the chart declares them: they exist, and are empty.
     pub(crate) fn start(replicas: usize) -> Self {
-        let pki = Pki::new();
-        pki.issue("api", Purpose::Server, &[&address::host().to_string()], valid());
+        // The pods of a released sample run with the clock of its day.
+        let validity = Validity { from: Duration::ZERO, ..valid() };
+        let pki = Pki::with_ca_validity(validity);
+        pki.issue("api", Purpose::Server, &[&address::host().to_string()], validity);
         let cert_file = Some(pki.file("api.crt"));
         let key_file = Some(pki.file("api.key"));
         let tls = Tls { cert_file, key_file, ..Tls::default() };

@@ -74,7 +74,7 @@ impl StatefulSet {
         command.env("ETCDCTL_ENDPOINTS", format!("https://{address}"));
         // The certificate names 127.0.0.1, at which only a real pod can listen.
         command.arg("--insecure-skip-tls-verify");
-        command.envs(TIMEOUT_VARIABLES);
+        command.envs(TIMEOUT_VARIABLES).envs(self.kubelet.environment.clone());
         for (name, file) in [("CACERT", "ca.crt"), ("CERT", "client.crt"), ("KEY", "client.key")] {
             command.env(format!("ETCDCTL_{name}"), self.kubelet.pki_file(ordinal, file));
         }

@@ -53,6 +53,8 @@ pub(crate) struct Kubelet {
     pub(crate) ports: Ports,
     /// Flags that the template of the pods has beyond the chart's.
     pub(crate) flags: Vec<String>,
+    /// Variables of the pods, and of the commands that run in them.
+    pub(crate) environment: Vec<(String, String)>,
     pods: Arc<Mutex<BTreeMap<usize, Pod>>>,
     /// Kept so that a failing test prints their output.
     deleted: Vec<Pod>,
@@ -75,6 +77,7 @@ impl Kubelet {
         Self {
             ports: Ports { client, peer, metrics },
             flags: Vec::new(),
+            environment: Vec::new(),
             pods,
             deleted: Vec::new(),
             created: 0,
@@ -150,7 +153,7 @@ impl Kubelet {
         ];
         command
             .args(files.map(|(flag, file)| format!("--{flag}={}", scratch.join(file).display())));
-        command.args(&self.flags);
+        command.args(&self.flags).envs(self.environment.clone());
         command
     }
 
