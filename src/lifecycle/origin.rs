@@ -16,8 +16,7 @@ pub enum Origin {
     Bootstrapped,
     /// A snapshot or an archive, at this revision.
     Restored { revision: i64 },
-    /// What `etcd recover` has restored in place of these histories, the newest first. Releases
-    /// before 0.11.0 read it as [`Self::Restored`].
+    /// What `etcd recover` has restored in place of these histories, the newest first.
     Recovered { revision: i64, replaced: Vec<HistoryId> },
     /// The data of a cluster of the Go etcd, in which these members had served.
     Converted { cluster: ClusterId, served: BTreeSet<MemberId> },

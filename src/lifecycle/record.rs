@@ -24,7 +24,7 @@ pub struct HistoryRecord {
     /// `None` while the store is blank, and in a history that an earlier release began.
     #[serde(default)]
     pub origin: Option<Origin>,
-    /// Why `lost` is set, unless for lost data. Earlier releases know only that reason.
+    /// Why `lost` is set, unless for lost data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exclusion: Option<Exclusion>,
     /// The history that `etcd recover` has begun in place of this one, if that is why `lost` is set.

@@ -5,8 +5,7 @@ use super::{ChangeError, Changed, Changes, Inner};
 use crate::raft::types::{Peer, StoredMembership};
 use etcd_base::types::ids::MemberId;
 
-/// What a standby's record has in place of the voter that it replaces. Earlier releases find no such
-/// voter, so they keep the value and promote nobody.
+/// What a standby's record has in place of the voter that it replaces. No voter has this ID.
 const STANDBY: u64 = u64::MAX;
 
 impl Changes {

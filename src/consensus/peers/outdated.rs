@@ -2,7 +2,7 @@
 //!
 //! No peer call names a release, so the evidence is what a running process leaves out: its calls name
 //! no lineage or process (before 0.9.0), or its response to a probe has no disk report (before
-//! 0.21.0). Later programs speak the same protocol as 1.0.2. Stored data is no evidence, because
+//! 0.20.1). Later programs speak the same protocol as 1.0.2. Stored data is no evidence, because
 //! a member of any release may have written it.
 
 use tonic::Status;

@@ -141,8 +141,8 @@ enum Kind {
     Blank = 0,
     Batch = 1,
     Membership = 2,
-    /// A batch that sets a limit. Earlier releases would skip that request, and then apply writes
-    /// that the other members refuse. An unknown kind stops them at this entry instead.
+    /// A batch that sets a limit. It is read like any other; its kind stops a program that knows no
+    /// limits, which would otherwise skip the request.
     BatchWithLimit = 3,
 }
 

@@ -85,7 +85,7 @@ fn encode(op: Op) -> Option<Bytes> {
         Op::Alarm(it) if it.action == AlarmAction::Get as i32 => return None,
         Op::Alarm(it) => request(10, &it),
         // etcd 3.3 panics on it. Without it, a lease only lasts longer. The filler keeps the other
-        // requests at the indexes that releases before 0.11.0 give them.
+        // requests at the same indexes on every reverted member.
         Op::LeaseCheckpoint(_) => filler(),
         Op::AuthEnable(it) => request(1000, &it),
         Op::AuthDisable(it) => request(1011, &it),

@@ -19,7 +19,7 @@ use etcd_proto::internal::request::Op;
 use etcd_state::v2::{NUMBERING_KEY, Numbering, Record};
 use etcd_state::{Reader, Response};
 
-/// Whether the nodes go back unless a flag decides. Releases before 0.11.0 give none back, and all
+/// Whether the nodes go back unless a flag decides. The stored numbering says so, because all
 /// members must do the same.
 pub(super) fn is_converted(reader: &Reader) -> Result<bool, MigrationError> {
     Ok(Numbering::decode(current(reader, NUMBERING_KEY)?.value).is_ok_and(|it| it.is_converted))
