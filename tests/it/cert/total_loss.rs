@@ -12,6 +12,7 @@ use crate::support::command::CommandOutput;
 use crate::support::process::Process;
 use crate::support::wait::eventually;
 use etcd::certs::certificates_in;
+use etcd::types::hash::sha256;
 
 const SHARED_NAME: &str = "etcd.example.org";
 
@@ -241,4 +242,37 @@ fn a_member_without_a_master_key_stores_an_encrypted_clusters_backup_only_with_c
     let found =
         Command::new("grep").args(["-r", "a-secret-value"]).arg(member.file("m1.etcd")).output();
     assert_eq!(found.unwrap().status.code(), Some(1));
+}
+
+#[test]
+fn a_member_that_keeps_its_cas_takes_the_backups_revocations_or_refuses() {
+    let mut member = Machine::first();
+    member.etcd("cert issue client stolen").good();
+    let paths = ["pki/client.crl", "pki-issuer/client.crl"].map(|name| member.file(name));
+    let outdated = paths.map(|path| (fs::read(&path).unwrap(), path));
+    member.etcd("cert revoke stolen").good();
+    let backup = member.back_up();
+    member.power_off();
+    fs::remove_dir_all(member.file("m1.etcd")).unwrap();
+    for (list, path) in outdated {
+        fs::write(path, list).unwrap();
+    }
+
+    // The first breaks the document of the trust, and the second only the CRL in it.
+    for marker in [&b"generation\\\":"[..], b"BEGIN X509 CRL-----\\\\n"] {
+        let mut bytes = fs::read(&backup).unwrap();
+        bytes.truncate(bytes.len() - 32);
+        let start = bytes.windows(marker.len()).position(|window| window == marker).unwrap();
+        bytes[start + marker.len()] = b'A';
+        bytes.extend(sha256(&bytes));
+        fs::write(member.file("damaged.db"), bytes).unwrap();
+        let recover = "recover damaged.db --yes --accept-loss=encryption";
+        assert_refused(&member.etcd(recover), "the backup's revocations are unreadable");
+        assert!(!member.file("m1.etcd/member").exists());
+        member.etcd(&format!("{recover} --accept-loss=access --dry-run")).good();
+    }
+
+    member.etcd(&format!("recover {backup} --yes")).good();
+    serve(&mut member);
+    assert!(member.admits(&member.certs, "admin") && !member.admits(&member.certs, "stolen"));
 }

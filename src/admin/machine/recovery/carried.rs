@@ -5,19 +5,21 @@ use super::sources::{Data, Source, run_etcdctl};
 use crate::args::Args;
 use crate::cert::context::Context;
 use etcd_config::Policy;
-use etcd_pki::certs::PublicTrust;
+use etcd_pki::certs::{PublicTrust, RevocationList};
 use etcd_snapshot::Attachments;
 
 /// Empty for a backup of an earlier release, and for a data directory.
 pub(super) struct Carried {
     pub(super) trust: PublicTrust,
     pub(super) policy: Option<Policy>,
+    /// The clients' CRLs in `trust`, unverified; `None` if they are unreadable.
+    pub(super) lists: Option<Vec<RevocationList>>,
 }
 
 impl Carried {
     /// Of an archive this takes the newest, so that going back in time lifts no revocation. If that
-    /// `is_of_other_cluster`, it takes that of `--timeline`. Damage here must not keep the data from
-    /// being recovered, so it gives no trust and a policy of which nothing is known.
+    /// `is_of_other_cluster`, it takes that of `--timeline`. Damage here is a loss that the
+    /// operator may accept, so it gives no trust, and a policy and CRLs of which nothing is known.
     pub(super) fn read(
         source: &Source,
         data: &Data,
@@ -42,7 +44,7 @@ impl Carried {
                 "warning: the backup's certificates, revocations and cluster settings are not \
                  used: {why}"
             );
-            Self { trust: PublicTrust::default(), policy: Some(Policy::default()) }
+            Self { trust: PublicTrust::default(), policy: Some(Policy::default()), lists: None }
         })
     }
 
@@ -62,9 +64,12 @@ impl Carried {
 
     fn of(attachments: Attachments) -> Result<Self, String> {
         let trust = attachments.trust.map(|text| serde_json::from_str::<PublicTrust>(&text));
-        Ok(Self {
-            trust: trust.transpose().map_err(|error| error.to_string())?.unwrap_or_default(),
-            policy: attachments.policy.as_deref().and_then(Policy::from_json),
-        })
+        let trust = trust.transpose().map_err(|error| error.to_string())?.unwrap_or_default();
+        let policy = attachments.policy.as_deref().and_then(Policy::from_json);
+        let lists = match trust.client_revocations.as_bytes() {
+            [] => Some(Vec::new()),
+            text => RevocationList::all_from_pem("", text).ok(),
+        };
+        Ok(Self { trust, policy, lists })
     }
 }

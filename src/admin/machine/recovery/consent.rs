@@ -28,8 +28,8 @@ pub(super) fn losses(
     if is_new_machine {
         plan.harms = recovery.trust.plan(&recovery.machine).harms;
     }
-    if let Some(why) = recovery.loss_of_encryption.as_ref().filter(|_| !of_store.is_done) {
-        plan.harm(Harm::Encryption, why);
+    if !of_store.is_done {
+        plan.harms.extend_from_slice(&recovery.lost_protections);
     }
     if is_new_machine && revision > Some(1) {
         let why = "this machine has data, and clients with certificates from this machine's \

@@ -46,8 +46,8 @@ pub(super) struct Recovery {
     pub(super) source: Source,
     backup: Option<Data>,
     pub(super) trust: TrustPlan,
-    /// Why a machine that keeps its settings would store an encrypted cluster's data in plaintext.
-    pub(super) loss_of_encryption: Option<String>,
+    /// The backup's encryption or revocations, if a machine that keeps its settings would lose them.
+    pub(super) lost_protections: Vec<(Harm, String)>,
     pub(super) new_address: Option<NewAddress>,
     /// Whether the former members know this one only at other peer URLs.
     has_moved: bool,
@@ -121,14 +121,15 @@ impl Recovery {
         }
         let reader = SourceReader { config: &config, keys: &keys, dir: &dir, space: &space };
         let backup = reader.backup(&source, args, context)?;
-        let (trust, loss_of_encryption) = match (&backup, new) {
-            (None, _) => (TrustPlan::Keep, None),
+        let (trust, lost_protections) = match (&backup, new) {
+            (None, _) => (TrustPlan::Keep, Vec::new()),
             (Some(data), None) => {
                 TrustPlan::of_member(&machine, &config, &source, data, args, context)?
             }
-            (Some(data), Some(new)) => {
-                (TrustPlan::of_new_machine(new, &machine, &source, data, args, context)?, None)
-            }
+            (Some(data), Some(new)) => (
+                TrustPlan::of_new_machine(new, &machine, &source, data, args, context)?,
+                Vec::new(),
+            ),
         };
         Ok(Self {
             machine,
@@ -138,7 +139,7 @@ impl Recovery {
             source,
             backup,
             trust,
-            loss_of_encryption,
+            lost_protections,
             has_moved: new_address.is_some(),
             new_address,
             stored: None,

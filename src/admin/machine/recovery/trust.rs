@@ -22,8 +22,8 @@ use etcd_config::policy::Item;
 use etcd_config::{Config, Policy, awaited_recovery_file};
 use etcd_installation::{Advice, CertTask, RotationStep};
 use etcd_pki::certs::{
-    Action, CertificateInfo, Pki, PublicTrust, Purpose, RootFit, RootKey, Step, Vouched,
-    certificates_in,
+    Action, CertificateInfo, Layout, Pki, PublicTrust, Purpose, RevocationList, RootFit, RootKey,
+    Side, Step, Vouched, certificates_in,
 };
 
 const UNRELATED_KEY: &str = "the key in --root-key has signed none of the backup's CAs, so \
@@ -34,6 +34,8 @@ const UNRELATED_KEY: &str = "the key in --root-key has signed none of the backup
 
 pub(super) enum TrustPlan {
     Keep,
+    /// The machine keeps its CAs, and gets these CRLs in PEM, which are ahead of its own.
+    AddRevocations(String),
     /// The machine keeps CAs that are not those of the backup.
     KeepUnrelated,
     /// The machine has new CAs below the backup's root, which learn what the backup knows.
@@ -74,6 +76,24 @@ fn loss_of_encryption(policy: &Policy, config: &Config) -> Option<String> {
     })
 }
 
+/// Those of the backup's `lists` that one of `cas` has signed, and that revoke more than `layout` does.
+fn missing_lists(lists: &[RevocationList], cas: &[CertificateInfo], layout: &Layout) -> String {
+    let known = layout.trust_state().revoked;
+    let is_missing = |list: &&RevocationList| {
+        cas.iter().any(|ca| list.is_signed_by(ca)) && !list.serials().is_subset(&known)
+    };
+    lists.iter().filter(is_missing).map(RevocationList::to_pem).collect()
+}
+
+fn loss_of_revocations(layout: &Layout) -> String {
+    format!(
+        "the backup's revocations are unreadable, so a revoked client that is not on this \
+         machine's own revocation list would be accepted again. Use another backup. Otherwise, \
+         repeat the command with --accept-loss=access, and then revoke each such client with `{}`.",
+        CertTask::Revoke { serial: "NAME" }.command(layout.dir())
+    )
+}
+
 fn warn_of_missing_audit_log(policy: &Policy, config: &Config) {
     let is_audited =
         |policy: &Policy| policy.get(Item::AuditOutput).is_some_and(|it| it != Policy::UNSET);
@@ -85,8 +105,7 @@ fn warn_of_missing_audit_log(policy: &Policy, config: &Config) {
 }
 
 impl TrustPlan {
-    /// For a machine that keeps its CAs and its `config`. Also returns why the data would lose its
-    /// encryption, if it would.
+    /// For a machine that keeps its CAs and its `config`. Also returns the losses that result.
     pub(super) fn of_member(
         machine: &Machine,
         config: &Config,
@@ -94,7 +113,7 @@ impl TrustPlan {
         data: &Data,
         args: &Args,
         context: &Context,
-    ) -> Result<(Self, Option<String>), CommandError> {
+    ) -> Result<(Self, Vec<(Harm, String)>), CommandError> {
         copied_ca::refuse(&machine.layout)?;
         let roots = certificates_in(&machine.layout.original_root());
         let root = roots.first().filter(|_| machine.layout.has_ca() && !machine.is_foreign);
@@ -102,10 +121,20 @@ impl TrustPlan {
         let vouch = |trust: &PublicTrust| root.map(|root| Vouched::by(root, trust, &saved));
         let is_other =
             |trust: &PublicTrust| vouch(trust).is_some_and(|it| it.fit == RootFit::Unrelated);
-        let Carried { trust, policy } = Carried::read(source, data, is_other, args, context);
+        let Carried { trust, policy, lists } = Carried::read(source, data, is_other, args, context);
+        let mut losses = Plan::default();
         if let Some(policy) = &policy {
             warn_of_missing_audit_log(policy, config);
+            if let Some(why) = loss_of_encryption(policy, config) {
+                losses.harm(Harm::Encryption, why);
+            }
         }
+        let client_cas = certificates_in(&machine.layout.ca(Side::Client));
+        let uses_own_cas = !machine.is_foreign && !client_cas.is_empty();
+        if uses_own_cas && lists.is_none() {
+            losses.harm(Harm::Access, loss_of_revocations(&machine.layout));
+        }
+        let missing = missing_lists(&lists.unwrap_or_default(), &client_cas, &machine.layout);
         let has_key = args.is_given(&ROOT_KEY);
         let plan = match vouch(&trust) {
             Some(it) if it.fit == RootFit::Unrelated && has_key => {
@@ -115,9 +144,10 @@ impl TrustPlan {
                 Self::KeepUnrelated
             }
             Some(it) if has_key || is_awaiting(machine) => Self::Complete(Box::new(it)),
+            _ if uses_own_cas && !missing.is_empty() => Self::AddRevocations(missing),
             _ => Self::Keep,
         };
-        Ok((plan, policy.and_then(|policy| loss_of_encryption(&policy, config))))
+        Ok((plan, losses.harms))
     }
 
     pub(super) fn of_new_machine(
@@ -135,7 +165,7 @@ impl TrustPlan {
         };
         let is_other =
             |trust: &PublicTrust| vouch(trust).is_ok_and(|(it, _)| it.fit == RootFit::Unrelated);
-        let Carried { trust, policy } = Carried::read(source, data, is_other, args, context);
+        let Carried { trust, policy, .. } = Carried::read(source, data, is_other, args, context);
         let (vouched, root) = vouch(&trust)?;
         if vouched.fit == RootFit::Unrelated {
             return Err(CommandError::Failed(UNRELATED_KEY.to_owned()));
@@ -163,6 +193,9 @@ impl TrustPlan {
         let mut plan = Plan::default();
         match self {
             Self::Keep => {}
+            Self::AddRevocations(_) => {
+                plan.change("add the revocations from the backup that this machine lacks");
+            }
             Self::KeepUnrelated => plan.change(
                 "keep this machine's CAs, which differ from the CAs in the backup. If all \
                  machines were lost, stop here and add --root-key, or every client needs a new \
@@ -195,6 +228,10 @@ impl TrustPlan {
     ) -> Result<(), CommandError> {
         match self {
             Self::Keep | Self::KeepUnrelated => Ok(()),
+            Self::AddRevocations(lists) => {
+                machine.layout.merge_lists(Side::Client, lists)?;
+                Ok(())
+            }
             Self::Complete(vouched) => {
                 let pki = Pki::open(machine.layout.clone(), context.now)?;
                 pki.complete_from_backup(vouched)?;
