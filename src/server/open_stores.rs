@@ -99,6 +99,8 @@ impl StoreOpener<'_> {
             }
             wait_for_space(&space, self.reporter).await;
             encryption::apply(&mut data_dir, self.reporter, self.registry)?;
+            let wal_dir = self.config.member.wal_dir.as_deref();
+            encryption::apply_to_set_aside(&data_dir, wal_dir, self.keys, self.reporter);
             self.reporter.set_phase(Phase::Working("opening the log"));
             Ok((space, open_wal(self.config, &data_dir, &damage, self.registry)?))
         };

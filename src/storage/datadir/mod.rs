@@ -58,7 +58,8 @@ pub use recovery_dir::RecoveryDir;
 pub(super) use reversion::PENDING as REVERTING_SEGMENT;
 pub use reversion::{Reversion, Reverted, Staging};
 pub use set_aside::{
-    had_defaults_3_3, inherit_defaults_3_3, replace_store, set_aside, set_aside_under_other_keys,
+    change_key_of_set_aside, had_defaults_3_3, inherit_defaults_3_3, replace_store, set_aside,
+    set_aside_under_other_keys,
 };
 
 pub(super) const LOCK: &str = "lock";

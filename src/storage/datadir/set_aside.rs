@@ -7,9 +7,11 @@ use std::path::{Path, PathBuf};
 use super::layout::{Layout, is_within};
 use super::log_owner::STORE;
 use super::{
-    DEFAULTS_3_3, FORMAT, LOCK, Lock, MEMBER, SET_ASIDE, StorageError, StoreFiles, create_private,
-    list, lock_file,
+    DEFAULTS_3_3, DataDir, FORMAT, KeyChangeError, LOCK, Lock, MEMBER, SET_ASIDE, StorageError,
+    StoreFiles, create_private, list, lock_file,
 };
+use crate::damage::is_marked;
+use crate::encryption::MasterKeys;
 use crate::file_ops::{copy_owner, create_durably, remove, rename_durably, same_name_in};
 use crate::{format, wal};
 use etcd_base::files::{self, Resolved, parent};
@@ -91,7 +93,6 @@ pub(super) fn unused_number(layout: &Layout) -> u64 {
 }
 
 /// The stores set aside in `root` that are not known to be wholly encrypted with this master key.
-/// No change of key rewrites them.
 pub fn set_aside_under_other_keys(
     root: &Path,
     master_key_id: &str,
@@ -103,6 +104,27 @@ pub fn set_aside_under_other_keys(
     stores.retain(|store| store.is_dir() && !StoreFiles::read(store, None).is_ok_and(is_under));
     stores.sort();
     Ok(stores)
+}
+
+/// Rewrites `store`, which was set aside, under the current master key, as a start does with the
+/// member's store. `wal_dir` is the member's. A store that is damaged, incomplete or not in our format
+/// is left as it is, because opening it could destroy what can still be saved.
+pub fn change_key_of_set_aside(
+    store: &Path,
+    wal_dir: Option<&Path>,
+    masters: &MasterKeys,
+) -> Result<(), KeyChangeError> {
+    let separate_log = wal_dir.map(|dir| same_name_in(&dir.join(SET_ASIDE), store));
+    let log = separate_log.as_deref().filter(|log| log.is_dir());
+    let files = StoreFiles::read(store, log)?;
+    if is_marked(store) || wal::segments(&files.wal)?.is_empty() {
+        let why = "the store is marked as damaged, or its WAL is missing".to_owned();
+        return Err(StorageError::Damaged { path: store.to_owned(), why }.into());
+    }
+    let mut dir = DataDir::open_with(store, log, masters)?;
+    dir.check_for_leftovers()?;
+    dir.save_keyring()?;
+    dir.change_key()
 }
 
 /// Whether the open store in `root` has [`DEFAULTS_3_3`], which it takes over from the cluster that
@@ -175,7 +197,6 @@ fn move_into(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::datadir::DataDir;
     use crate::wal::{Wal, WalOptions};
 
     #[test]

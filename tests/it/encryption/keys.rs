@@ -33,10 +33,31 @@ fn keygen_makes_a_private_file_and_never_replaces_one() {
 }
 
 #[test]
+fn a_store_that_was_set_aside_follows_the_master_key_and_keeps_its_data() {
+    let home = Home::with_keys();
+    drop(home.start("--wal-dir=log").with_secrets());
+    let kept = etcd::storage::datadir::set_aside(&home.path("data"), Some(&home.path("log")));
+    let number = kept.unwrap().unwrap().file_name().unwrap().display().to_string();
+    assert!(home.exposes("log"));
+    drop(home.start("--wal-dir=log --encryption-key=a.key"));
+    assert!(!home.exposes("data") && !home.exposes("log"));
+
+    drop(home.start("--wal-dir=log --encryption-key=b.key --encryption-old-keys=a.key"));
+    for name in ["data", "log"] {
+        fs::rename(home.path(name), home.path("former")).unwrap();
+        fs::rename(home.path(&format!("former/set-aside/{number}")), home.path(name)).unwrap();
+        fs::remove_dir_all(home.path("former")).unwrap();
+    }
+    home.start("--wal-dir=log --encryption-key=b.key").assert_has_secrets();
+}
+
+#[test]
 fn the_status_names_what_it_finds_beside_the_store() {
     let home = Home::with_keys();
     drop(home.start("").with_secrets());
     let kept = etcd::storage::datadir::set_aside(&home.path("data"), None).unwrap().unwrap();
+    // A damaged store is not rewritten.
+    fs::write(kept.join("member/damaged"), "a bad checksum\n").unwrap();
     let kept = kept.strip_prefix(home.path("")).unwrap().to_str().unwrap();
     let member = home.start("--encryption-key=a.key");
     assert!(member.process.output().concat().contains("set-aside/, is in plaintext"));
