@@ -238,8 +238,9 @@ if [ -d /run/systemd/system ]; then
   # Whoever upgrades one host after the other counts on this one to serve again; but without a quorum that
   # may take for ever, with the lock of rpm held.
   if [ $1 -ge 1 ]; then
-    timeout 20 systemctl try-restart etcd.service etcd-issuer.service etcd-discovery.service etcd-archive.service \
-      >/dev/null 2>&1 || :
+    timeout 20 systemctl try-restart etcd.service etcd-issuer.service etcd-discovery.service >/dev/null 2>&1 || :
+    # A restart would discard what the agent has buffered. On this signal it uploads that first, and then ends.
+    systemctl kill --signal=HUP etcd-archive.service >/dev/null 2>&1 || :
   fi
 fi
 # Data, certificates and the users that own them stay when the package goes.

@@ -57,7 +57,7 @@ pub enum ArchiveError {
     TooOld,
     #[error(
         "the upload of the last changes timed out; the next agent will read those changes \
-         from the cluster"
+         from the cluster, unless they are compacted by then"
     )]
     Unsaved,
     /// The archive cannot give the wanted state.

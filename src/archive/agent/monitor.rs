@@ -239,6 +239,14 @@ impl Monitor {
         }
     }
 
+    /// Whether a stop would lose nothing: the store takes writes, and no more than the changes of
+    /// the last `max_lag` wait for it.
+    pub fn is_safe_to_stop(&self, max_lag: Duration) -> bool {
+        let state = self.state.lock();
+        let failure = state.failure(Operation::Heartbeat).or(state.failure(Operation::Upload));
+        failure.is_none() && (self.spool.get() == 0 || state.lag() <= max_lag)
+    }
+
     pub(super) fn report(&self, event: Event<'_>) {
         (self.report)(event);
     }

@@ -57,6 +57,26 @@ async fn a_full_failing_slow_or_unmounted_disk_costs_no_revision_while_compactio
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_signal_of_an_upgrade_ends_the_agent_only_after_an_outage() {
+    let cluster = single().await;
+    let archive = Archive::on_faulty_disk();
+    let client = cluster.client(0);
+    let mut agent = archive.agent(&endpoints(&cluster), &["--service"]);
+    archive.set_rules("write / 28");
+    agent.wait_received(write(&client, "before the signal", 3).await);
+    agent.wait_store_failure();
+    agent.process.signal("HUP");
+    agent.wait_line("received SIGHUP");
+    agent.wait_store_failure();
+    let last = write(&client, "after the signal", 3).await;
+    agent.wait_received(last);
+    compact(&client, last).await;
+    archive.set_rules("");
+    assert!(agent.process.wait_end().success());
+    assert_eq!(archive.spans(), [(1, last)]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_spool_holds_up_no_write_and_hides_no_gap() {
     let cluster = single().await;
     let archive = Archive::on_faulty_disk();

@@ -21,7 +21,7 @@ use crate::session::settings::SERVICE;
 use crate::session::{Environment, Session, block_on};
 use etcd_archive::agent::{Agent, Event, Monitor, Settings};
 use etcd_base::args::{Flag, Parsed, Values, flags};
-use etcd_base::tasks::{Signals, Stage, Stop, Supervisor};
+use etcd_base::tasks::{Signal, Signals, Stage, Stop, Supervisor};
 use etcd_base::telemetry::metrics::{self, Registry};
 use etcd_base::types::byte_size::byte_size as size;
 use etcd_base::types::url::Url;
@@ -71,6 +71,7 @@ pub(crate) static COMMAND: Command = Command {
 const MAX_CONNECTIONS: usize = 64;
 /// The lag beyond the flush interval from which `/health` fails.
 const MAX_LAG: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
     if !parsed.arguments.is_empty() {
@@ -82,7 +83,9 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     check_lasts(&parsed.values)?;
     let store = store(&parsed.values)?;
     let settings = settings(&parsed.values, &session)?;
-    let mut signals = Signals::listen_to_stops().map_err(|error| {
+    let listen =
+        if parsed.values.get(&SERVICE) { Signals::listen } else { Signals::listen_to_stops };
+    let mut signals = listen().map_err(|error| {
         Failure::new(ExitKind::Error, format!("cannot listen for signals: {error}"))
     })?;
     let registry = Registry::new();
@@ -96,16 +99,34 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         let served = serve_metrics(address, &monitor, max_lag, &supervisor).await;
         served.map_err(|why| Failure::bad_args(format!("--listen-metrics={address}: {why}")))?;
     }
-    let agent = Agent::new(settings, store, monitor);
+    let agent = Agent::new(settings, store, Arc::clone(&monitor));
     let stop = Stop::new();
     let stopping = async {
-        signals.next().await;
+        if signals.next().await == Signal::Reload {
+            tokio::select! {
+                () = until_safe_to_stop(&monitor, max_lag) => {}
+                () = stop_signal(&mut signals) => {}
+            }
+        }
         stop.stop();
-        signals.next().await;
+        stop_signal(&mut signals).await;
     };
     tokio::select! {
         ended = agent.run(&stop) => ended.map_err(failed),
         () = stopping => Err(Failure::new(ExitKind::Interrupted, "interrupted: the last changes may be missing from the archive")),
+    }
+}
+
+async fn stop_signal(signals: &mut Signals) {
+    while signals.next().await == Signal::Reload {}
+}
+
+/// An upgrade of the package sends SIGHUP, and systemd starts the new program once this one has
+/// ended. During an outage of the object store only this one can keep the changes from a compaction.
+async fn until_safe_to_stop(monitor: &Monitor, max_lag: Duration) {
+    let _ = writeln!(stderr(), "received SIGHUP; the agent ends once the archive has its changes");
+    while !monitor.is_safe_to_stop(max_lag) {
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
