@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::path::PathBuf;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use super::hint::Hints;
@@ -36,7 +36,10 @@ pub(super) fn start(
         return credentials;
     }
     let issuers = renewal::start_trust_updates(config, node, &credentials, registry, supervisor);
-    renewal::start_renewal(config, &issuers, &credentials, registry, supervisor);
+    let settings = config.clone();
+    let has_timer: renewal::HasTimer =
+        Arc::new(move || Hints::of_this_process(&settings).is_packaged());
+    renewal::start_renewal(config, &issuers, &has_timer, &credentials, registry, supervisor);
     let reporter = reporter.clone();
     let renewed = renewal::renewed_certificates(config);
     let watched = credentials.clone();

@@ -31,6 +31,10 @@ impl<'a> Hints<'a> {
         Self { config, installation }
     }
 
+    pub(super) fn is_packaged(&self) -> bool {
+        self.installation.is_packaged()
+    }
+
     pub(super) fn after_failed_start(&self, error: &ServerError) -> Option<String> {
         if let Some(hint) = self.for_system_error(error) {
             return Some(hint);

@@ -8,6 +8,6 @@ mod trust_task;
 mod trust_updates;
 
 pub use signer::{Outcome, Renewal, Signer, issue_chain, request_admin};
-pub use task::{complete_interrupted_renewals, renewed_certificates, start_renewal};
+pub use task::{HasTimer, complete_interrupted_renewals, renewed_certificates, start_renewal};
 pub use trust_task::start_trust_updates;
 pub use trust_updates::{Poll, TrustUpdater};

@@ -1,8 +1,12 @@
 //! The server's task that renews its certificates at two thirds of their validity, through the
-//! issuer named by `issuer.json` in their directory. Without that file nothing is renewed.
+//! issuer named by `issuer.json` in their directory. Without that file nothing is renewed. If an
+//! optional issuer does not run, the server signs with the CA keys in that directory.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
+
+use tokio::task::spawn_blocking;
 
 use super::trust_task::LastPoll;
 use super::{Renewal, Signer, request_admin};
@@ -12,7 +16,8 @@ use etcd_base::types::clock::unix_time;
 use etcd_config::{Config, Tls};
 use etcd_net::transport::Credentials;
 use etcd_pki::certs::{
-    Files, Layout, Present, Purpose, Reason, TrustState, Verdict, Wanted, own_names, verdict,
+    CertError, Files, Layout, Pki, Present, Purpose, Reason, TrustState, Verdict, Wanted,
+    own_names, verdict,
 };
 use etcd_pki::issuer::{IssuerAddress, IssuerError};
 
@@ -27,6 +32,10 @@ const BACKOFF: Backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
 const IN_VAIN: &str = "the renewed certificate is already due for renewal; compare the clocks of this machine and \
      the certificate issuer, and list the signing CA first in the trusted CA files";
 
+/// Tells whether the package's timer renews this machine's certificates, so that the server never
+/// needs to load a CA key. It may block.
+pub type HasTimer = Arc<dyn Fn() -> bool + Send + Sync>;
+
 /// A certificate and key, and the issuer that renews them.
 struct Renewer {
     files: Files,
@@ -36,6 +45,7 @@ struct Renewer {
     last_poll: LastPoll,
     /// The names of this machine and of its client URLs, which stay whatever the cluster removes.
     own_hosts: Vec<String>,
+    has_timer: HasTimer,
 }
 
 /// Starts a renewal task for each configured certificate that has an `issuer.json` in its
@@ -43,6 +53,7 @@ struct Renewer {
 pub fn start_renewal(
     config: &Config,
     last_poll: &LastPoll,
+    has_timer: &HasTimer,
     credentials: &[Credentials],
     registry: &Registry,
     supervisor: &Supervisor,
@@ -66,6 +77,7 @@ pub fn start_renewal(
             is_admin,
             last_poll: last_poll.clone(),
             own_hosts: own_hosts.clone(),
+            has_timer: Arc::clone(has_timer),
         };
         supervisor.spawn_until_stop("renewal", Stage::Maintenance, async move {
             renewer.run(&credentials, &count).await;
@@ -155,10 +167,10 @@ impl Renewer {
             let expiry = Present::read(&self.files).certificate.map_or(0, |info| info.not_after);
             let pause = next_pause(&mut backoff, time_until(expiry));
             match self.renew(&reason).await {
-                Ok(()) => {
+                Ok(signer) => {
                     count.with_label_values(&["success"]).inc();
                     let reason = format!("the old certificate {reason}");
-                    tracing::info!(certificate = file, reason, "renewed by the issuer");
+                    tracing::info!(certificate = file, reason, "renewed by {signer}");
                     for held in credentials {
                         // Ignore the result: reloading TLS credentials logs its own errors.
                         let _ = held.reload();
@@ -194,7 +206,37 @@ impl Renewer {
         }
     }
 
-    async fn renew(&self, reason: &Reason) -> Result<(), IssuerError> {
+    /// Returns who has signed, for the log.
+    async fn renew(&self, reason: &Reason) -> Result<&'static str, IssuerError> {
+        match self.request(reason).await {
+            Err(IssuerError::Unreachable(_)) if self.sign_locally().await? => Ok("the local CA"),
+            requested => requested.map(|()| "the issuer"),
+        }
+    }
+
+    /// Does what `etcd cert renew` would for a certificate that is due or has expired, if nothing
+    /// else on this machine does. Returns whether it has signed.
+    async fn sign_locally(&self) -> Result<bool, IssuerError> {
+        let files = self.files.clone();
+        let known = self.known();
+        let has_timer = Arc::clone(&self.has_timer);
+        let signed = spawn_blocking(move || -> Result<bool, CertError> {
+            let layout = Layout::around(&files.certificate);
+            if !known.is_optional(&layout) || has_timer() {
+                return Ok(false);
+            }
+            let pki = Pki::open(layout, unix_time())?;
+            let is_due =
+                matches!(pki.judge(&files, &[])?, Verdict::Replace(Reason::Due | Reason::Expired));
+            if is_due {
+                pki.renew(&files, &[], None)?;
+            }
+            Ok(is_due)
+        });
+        Ok(signed.await.map_err(|error| IssuerError::BadResponse(error.to_string()))??)
+    }
+
+    async fn request(&self, reason: &Reason) -> Result<(), IssuerError> {
         let known = self.known();
         if self.is_admin && matches!(reason, Reason::Missing | Reason::Expired) {
             return request_admin(&known, &Layout::around(&self.files.certificate)).await;
@@ -248,7 +290,7 @@ fn time_until(moment: i64) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use etcd_pki::certs::{Leaf, Pki, Purpose};
+    use etcd_pki::certs::Leaf;
 
     #[test]
     fn backoff_grows_but_leaves_ten_attempts_before_expiry() {
@@ -285,6 +327,7 @@ mod tests {
                 is_admin: false,
                 last_poll: LastPoll::default(),
                 own_hosts: Vec::new(),
+                has_timer: Arc::new(|| false),
             }
             .judge()
         };

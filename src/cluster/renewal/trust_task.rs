@@ -212,8 +212,8 @@ impl Follower {
             match (error, before.get(url).and_then(Option::as_ref)) {
                 (Some(_), None) if is_optional && !before.contains_key(url) => tracing::info!(
                     issuer = %url,
-                    "no certificate issuer is running; run `etcd cert renew` to renew the \
-                     certificates locally"
+                    "no certificate issuer is running; certificates are renewed with the CA keys \
+                     on this machine"
                 ),
                 (Some(error), None) => {
                     tracing::warn!(issuer = %url, error, "a certificate issuer is not reachable")

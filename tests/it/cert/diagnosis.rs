@@ -122,7 +122,7 @@ fn what_is_wrong_with_a_connection_is_named_with_its_fix() {
 
 #[test]
 fn verify_distinguishes_dates_and_purpose_from_a_wrong_chain() {
-    let certs = CertDir::ready();
+    let certs = CertDir::without_renewal();
     let now = unix_time();
     replace_server(
         &certs,

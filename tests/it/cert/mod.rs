@@ -75,6 +75,13 @@ impl CertDir {
         certs
     }
 
+    /// Like [`Self::ready`], but a server does not renew the certificates, and so lets them expire.
+    fn without_renewal() -> Self {
+        let certs = Self::ready();
+        std::fs::remove_file(certs.path("issuer.json")).unwrap();
+        certs
+    }
+
     /// Runs `etcd cert …` on this directory.
     fn run(&self, words: &[&str]) -> CommandOutput {
         let (name, rest) = words.split_first().unwrap();

@@ -146,13 +146,28 @@ fn pauses(process: &Process) -> Vec<String> {
 }
 
 #[test]
-fn renewal_backs_off_while_the_issuer_is_down_and_clients_are_served() {
-    let certs = CertDir::ready();
+fn a_member_beside_its_ca_keys_renews_without_an_issuer() {
+    let certs = CertDir::new();
+    certs.run(&["init", "--issuer", &url(address::reserve())]).good();
     make_due(&certs);
+    let before = certs.read("server.crt");
+    let mut server = certs.server();
+    server.process.wait_line("the renewal", |line| line.find("renewed by the local CA"));
+    assert_ne!(certs.read("server.crt"), before);
+    eventually("the new certificate to be served", || {
+        let result = certs.run(&["verify", &server.url()]);
+        (result.code == Some(0) && !result.stdout.contains("(9d)")).then_some(())
+    });
+}
+
+#[test]
+fn renewal_backs_off_while_the_issuer_is_down_and_clients_are_served() {
     let addr = address::reserve();
+    let certs = CertDir::new();
+    // With several issuers, the server does not sign by itself.
+    certs.run(&["init", &format!("--issuer={},{}", url(addr), url(address::reserve()))]).good();
+    make_due(&certs);
     let metrics = address::reserve().to_string();
-    let known = certs.read("issuer.json").replace("https://127.0.0.1:2382", &url(addr));
-    std::fs::write(certs.path("issuer.json"), known).unwrap();
     let server = certs.server_with(&[&format!("--listen-metrics-urls=http://{metrics}")]);
     let before = certs.read("server.crt");
     let pauses = eventually("three failures", || {

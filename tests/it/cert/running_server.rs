@@ -84,7 +84,7 @@ fn the_expiry_of_every_file_has_a_metric() {
 
 #[test]
 fn certificate_expiry_is_logged() {
-    let certs = CertDir::ready();
+    let certs = CertDir::without_renewal();
     let now = unix_time();
     let life = |left| Validity { from: now - 80 * DAY, until: now + left };
     // Half a day's margin keeps the rounded number of days stable.
@@ -209,7 +209,7 @@ fn by(clock: &ClockOffset, command: &mut Command) -> CommandOutput {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn expiry_refuses_new_connections_and_keeps_open_ones() {
-    let certs = CertDir::ready();
+    let certs = CertDir::without_renewal();
     let clock = ClockOffset::new();
     let environment = clock.environment();
     let environment = environment.each_ref().map(|(name, value)| (&**name, &**value));

@@ -166,10 +166,10 @@ fn stopped(survey: &Survey, machine: &str, outage: Outage, is_any_up: bool) -> F
     };
     if is_optional(survey, &on) {
         let summary =
-            "No certificate issuer is running, so certificates are not renewed automatically.";
+            "No certificate issuer is running, so only the member renews its certificates.";
         return Finding::new(Severity::Note, "renewal", summary)
             .advise(
-                "Run this command daily to renew the certificates that are due:",
+                "Run this command daily to renew the certificates of clients:",
                 &Advice::RenewCertificates,
                 &on,
             )

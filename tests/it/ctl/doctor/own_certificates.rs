@@ -184,12 +184,15 @@ fn a_certificate_is_renewed_and_a_ca_replaced() {
     for (name, value) in clock.environment() {
         host.operator.set(&name, &value);
     }
-    // The issuer does not run yet, so the member cannot renew its certificates.
     let _member = host.found("--ca-ttl=100d");
     let operator = &host.operator;
+    // The issuer does not run yet, and this lock keeps the member from signing by itself.
+    let lock = fs::File::open(operator.path("pki/ca")).unwrap();
+    lock.lock().unwrap();
     clock.set(65 * DAY);
     let overdue = operator.finds("certificate", "server.crt expires in");
     assert_eq!(overdue["severity"], "warning");
+    lock.unlock().unwrap();
     host.follow(&overdue, "cert renew");
     operator.loses(&["certificate"]);
 

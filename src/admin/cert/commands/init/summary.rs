@@ -82,7 +82,7 @@ pub(super) fn report_next(
 fn renewal_advice(installation: &Installation) -> Option<String> {
     let renew = Advice::RenewCertificates.command(installation)?;
     let text = format!(
-        "unless an issuer (`etcd cert serve`) is running, renew the certificates by running this \
+        "the running server renews its own certificates; renew those of clients by running this \
          daily:\n{renew}"
     );
     (!installation.is_packaged()).then_some(text)
