@@ -141,8 +141,7 @@ unresolved() {
   echo "192.0.2.1 elsewhere" >/etc/hosts
   refused systemctl start etcd
   systemctl stop etcd
-  # A backup that still waits for this start would swallow the one that the next start asks for.
-  systemctl stop etcd-backup
+  [ "$(systemctl show --value --property ActiveState etcd-backup)" != activating ]
   journal "listen tcp localhost:23[78][09]: lookup failed: .*; use an IP address or fix the name's resolution"
   [ -n "$(journalctl --unit=etcd --priority=err --output=cat --grep='failed to start etcd')" ]
   refused journal '^<[0-9]>'

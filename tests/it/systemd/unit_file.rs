@@ -183,6 +183,13 @@ fn values<'a>(text: &'a str, key: &str) -> Vec<&'a str> {
     settings(text).into_iter().filter(|(found, _)| *found == key).map(|(_, value)| value).collect()
 }
 
+/// systemd merges the request for a first backup into a backup that is still running.
+#[test]
+fn no_backup_outlives_the_start_that_it_waits_for() {
+    let text = in_effect("etcd-backup.service", CURRENT);
+    assert_eq!(values(&text, "PartOf"), ["etcd.service"]);
+}
+
 /// Operators and their scripts rely on these settings.
 #[test]
 fn the_unit_says_what_is_promised() {
