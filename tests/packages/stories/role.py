@@ -47,9 +47,11 @@ def make_like_centos(host: Machine) -> None:
 
 
 def write_inventory(prepared: Path, members: str) -> None:
+    # db1 has Ansible's default, which is no pipelining.
     lines = [
-        "db3 ansible_python_interpreter=/opt/python",
-        "db4 etcd_address=10.0.0.8",
+        "db2 ansible_pipelining=true",
+        "db3 ansible_pipelining=true ansible_python_interpreter=/opt/python",
+        "db4 ansible_pipelining=true etcd_address=10.0.0.8",
         "[all:vars]",
         "ansible_user=root",
         "ansible_python_interpreter=/usr/bin/python3",
@@ -76,7 +78,6 @@ def playbook(lab: Lab, *arguments: str) -> tuple[int, str, str]:
         "LC_ALL": "C.UTF-8",
         "HOST_PROCESSES": str(processes),
         "ANSIBLE_SSH_EXECUTABLE": str(SOURCE / "tests/packages/ansible_ssh"),
-        "ANSIBLE_PIPELINING": "true",
         "ANSIBLE_SSH_TRANSFER_METHOD": "piped",
         "ANSIBLE_SSH_USETTY": "false",
     }
@@ -86,6 +87,8 @@ def playbook(lab: Lab, *arguments: str) -> tuple[int, str, str]:
     streams = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
     result = subprocess.run(command, env=variables, text=True, errors="replace", check=False, **streams)
     has_no_token(result.stdout)
+    for sent in processes.glob("sent-*"):
+        has_no_token(sent.read_text(errors="replace"))
     told = re.findall(r"(?ms)^(?:fatal|failed):.*?(?:^}|\Z)|^(?:ERROR!|PLAY RECAP).*", result.stdout)
     return result.returncode, result.stdout, "\n".join(told)
 

@@ -4,6 +4,10 @@
     argv: "{{ ['etcd'] + _etcd_command + ['--token-file=-', '--yes', '--output=json', '--timeout=%ss' % etcd_timeout] }}"
     stdin: "{{ _etcd_token }}"
     expand_argument_vars: false
+  # Without pipelining, Ansible writes the module to a file on the host, and the token with it.
+  vars:
+    ansible_pipelining: true
+    ansible_ssh_pipelining: true
   register: _etcd_joined
   no_log: true
   changed_when: true
