@@ -12,7 +12,7 @@ import textwrap
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from cluster import Cluster
+from cluster import HostCluster
 from hosts import Failure, Host, set_up_namespaces
 from scenarios import SAMPLE, SCENARIOS
 from setups import SETUPS
@@ -39,7 +39,7 @@ def make_parser() -> argparse.ArgumentParser:
     return parser
 
 
-def last_warnings(cluster: Cluster) -> list[str]:
+def last_warnings(cluster: HostCluster) -> list[str]:
     lines = []
     for host in filter(Host.is_on, cluster.hosts):
         warnings = [line for line in cluster.setup.log(host).splitlines() if '"level":"info"' not in line]
@@ -56,7 +56,7 @@ def run_setup(setup: str, names: list[str]) -> list[bool]:
         problem = []
         try:
             if not cluster:
-                cluster = Cluster(SETUPS[setup], next(SUBNETS))
+                cluster = HostCluster(SETUPS[setup], next(SUBNETS))
                 cluster.prepare(with_members=not SCENARIOS[name].starts_members)
             SCENARIOS[name].check(cluster)
         except Failure as failure:

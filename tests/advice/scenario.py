@@ -3,11 +3,11 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from cluster import Cluster
+from cluster import HostCluster
 from hosts import require
 from setups import Setup
 
-Steps = Callable[[Cluster], None]
+Steps = Callable[[HostCluster], None]
 
 
 @dataclass
@@ -24,7 +24,7 @@ class Scenario:
     def applies(self, setup: type[Setup]) -> bool:
         return self.where(setup) and (self.takes_go_etcd or not setup.is_go_etcd)
 
-    def check(self, cluster: Cluster) -> None:
+    def check(self, cluster: HostCluster) -> None:
         cluster.kinds.clear()
         cluster.doctor_flags = ""
         self.run(cluster)

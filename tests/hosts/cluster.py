@@ -18,7 +18,7 @@ def quoted_commands(text: str) -> list[str]:
     return re.findall(r"`([^`]+)`", text)
 
 
-class Cluster:
+class HostCluster:
     def __init__(self, setup: type[Setup], subnet: int) -> None:
         self.subnet = subnet
         self.hosts: list[Host] = []

@@ -47,7 +47,7 @@ def is_ready(pod):
     return conditions.get("Ready") == "True" and "deletionTimestamp" not in pod["metadata"]
 
 
-class Cluster:
+class PodCluster:
     def __init__(self, name):
         self.namespace = f"{name}-{time.strftime('%H%M%S')}"
         self.folder = new_folder()

@@ -5,14 +5,14 @@ import time
 
 import refusals
 import writes
-from cluster import Cluster, Facts, Member
+from cluster import Facts, Member, ProcessCluster
 from gateway import Unavailable
 from processes import Failure
 
 PAUSE = 0.4
 
 
-async def probe(cluster: Cluster, member: Member) -> None:
+async def probe(cluster: ProcessCluster, member: Member) -> None:
     try:
         await writes.put(cluster, member)
         listed = (await member.gateway.call("cluster/member/list"))["members"]
@@ -22,13 +22,13 @@ async def probe(cluster: Cluster, member: Member) -> None:
         raise Unavailable(f"{member.name} lists {len(listed)} members instead of {len(cluster.members)}")
 
 
-def keeps_failing(cluster: Cluster, members: list[Member]) -> bool:
+def keeps_failing(cluster: ProcessCluster, members: list[Member]) -> bool:
     """Whether the reference is beyond hope. Our programs always get the whole deadline."""
     limit = 10 + 2 * cluster.settings.election_seconds
     return cluster.side.is_reference and any(member.service.failures > limit for member in members)
 
 
-async def await_service(cluster: Cluster, named: list[Member]) -> None:
+async def await_service(cluster: ProcessCluster, named: list[Member]) -> None:
     deadline = time.monotonic() + cluster.deadline
     served: set[Member] = set()
     cured: set[str] = set()

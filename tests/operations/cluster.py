@@ -65,7 +65,7 @@ class Member:
         await self.service.stop(how)
 
 
-class Cluster:
+class ProcessCluster:
     def __init__(self, side: Side, settings: Settings, folder: Path, ports: range) -> None:
         self.side = side
         self.settings = settings

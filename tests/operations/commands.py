@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 from client import Json
-from cluster import Cluster, Member, as_flags
+from cluster import Member, ProcessCluster, as_flags
 from gateway import Unavailable
 from processes import Failure, demand, execute
 
@@ -16,7 +16,9 @@ TEMPORARY = re.compile("unhealthy cluster|not enough started members|in sync wit
 RETRY_PAUSE = 1.5
 
 
-async def eventually[T](cluster: Cluster, what: str, attempt: Callable[[], Awaitable[T]], pause: float = 0.3) -> T:
+async def eventually[T](
+    cluster: ProcessCluster, what: str, attempt: Callable[[], Awaitable[T]], pause: float = 0.3
+) -> T:
     deadline = time.monotonic() + cluster.deadline
     while True:
         try:
@@ -27,7 +29,7 @@ async def eventually[T](cluster: Cluster, what: str, attempt: Callable[[], Await
         await asyncio.sleep(pause)
 
 
-async def etcdctl(cluster: Cluster, endpoint: Member, *arguments: str) -> str:
+async def etcdctl(cluster: ProcessCluster, endpoint: Member, *arguments: str) -> str:
     """Runs a command once its endpoint serves, so that no election counts against the command's timeout."""
     settings = {"endpoints": endpoint.gateway.url}
     if cluster.tls:
@@ -49,7 +51,7 @@ async def etcdctl(cluster: Cluster, endpoint: Member, *arguments: str) -> str:
     return await eventually(cluster, f"{name} at {endpoint.name}", attempt, RETRY_PAUSE)
 
 
-def endpoint_beside(cluster: Cluster, member: Member) -> Member:
+def endpoint_beside(cluster: ProcessCluster, member: Member) -> Member:
     """Another voter that runs, or else the member itself."""
     return next((other for other in cluster.started_voters() if other is not member), member)
 
@@ -62,12 +64,12 @@ async def entry_of(member: Member, endpoint: Member) -> Json:
     raise Unavailable(f"{endpoint.name} does not list {member.name}")
 
 
-async def id_of(cluster: Cluster, member: Member, endpoint: Member) -> str:
+async def id_of(cluster: ProcessCluster, member: Member, endpoint: Member) -> str:
     entry = await eventually(cluster, f"the member list of {endpoint.name}", lambda: entry_of(member, endpoint))
     return f"{int(entry['ID']):x}"
 
 
-async def find_leader(cluster: Cluster) -> Member:
+async def find_leader(cluster: ProcessCluster) -> Member:
     for member in cluster.started_voters():
         status = await member.gateway.call("maintenance/status")
         if status.get("leader") == status["header"]["member_id"]:
@@ -75,7 +77,7 @@ async def find_leader(cluster: Cluster) -> Member:
     raise Unavailable("there is no leader")
 
 
-def backup_of(cluster: Cluster, member: Member) -> Path:
+def backup_of(cluster: ProcessCluster, member: Member) -> Path:
     return cluster.folder / "data" / f"{member.name}.backup"
 
 

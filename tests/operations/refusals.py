@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from cluster import Cluster, Member
+from cluster import Member, ProcessCluster
 from commands import backup_of, copy, delete, entry_of
 from gateway import Unavailable
 from processes import demand
@@ -26,61 +26,61 @@ class Refusal:
     name: str
     command: str
     message: str
-    applies: Callable[[Cluster, Member], bool]
-    cure: Callable[[Cluster, Member], Awaitable[None]]
+    applies: Callable[[ProcessCluster, Member], bool]
+    cure: Callable[[ProcessCluster, Member], Awaitable[None]]
 
 
 def lacks_data(member: Member) -> bool:
     return member.facts.is_emptied or member.facts.is_older
 
 
-def intact_voters(cluster: Cluster) -> list[Member]:
+def intact_voters(cluster: ProcessCluster) -> list[Member]:
     return [member for member in cluster.started_voters() if not lacks_data(member)]
 
 
-def has_quorum(cluster: Cluster) -> bool:
+def has_quorum(cluster: ProcessCluster) -> bool:
     return 2 * len(intact_voters(cluster)) > len(cluster.voters())
 
 
-def silent_voters(cluster: Cluster) -> list[Member]:
+def silent_voters(cluster: ProcessCluster) -> list[Member]:
     return [member for member in cluster.voters() if not member.service.is_started]
 
 
-def has_lost_data(cluster: Cluster, member: Member) -> bool:
+def has_lost_data(cluster: ProcessCluster, member: Member) -> bool:
     return member.facts.has_served and lacks_data(member) and has_quorum(cluster)
 
 
-def has_lost_the_quorum(cluster: Cluster, member: Member) -> bool:
+def has_lost_the_quorum(cluster: ProcessCluster, member: Member) -> bool:
     is_stuck = bool(intact_voters(cluster)) and not has_quorum(cluster) and not silent_voters(cluster)
     return member.facts.has_served and lacks_data(member) and is_stuck
 
 
-def waits_for_a_member(cluster: Cluster, member: Member) -> bool:
+def waits_for_a_member(cluster: ProcessCluster, member: Member) -> bool:
     return member.facts.is_emptied and bool(silent_voters(cluster)) and not has_quorum(cluster)
 
 
-def cannot_verify_a_member(cluster: Cluster, member: Member) -> bool:
+def cannot_verify_a_member(cluster: ProcessCluster, member: Member) -> bool:
     needs_tls = any(other.peer_scheme == "https" for other in cluster.started_voters())
     return member.facts.is_emptied and needs_tls and not member.has_peer_files and not has_quorum(cluster)
 
 
-def may_be_a_copy(cluster: Cluster, member: Member) -> bool:
+def may_be_a_copy(cluster: ProcessCluster, member: Member) -> bool:
     running = [other for other in cluster.machines.values() if other is not member and other.service.is_started]
     return member.is_forced and member.facts.is_moved and len(running) >= 2
 
 
-def is_overlaid(_cluster: Cluster, member: Member) -> bool:
+def is_overlaid(_cluster: ProcessCluster, member: Member) -> bool:
     return member.facts.is_overlaid
 
 
-async def rejoin(cluster: Cluster, member: Member) -> None:
+async def rejoin(cluster: ProcessCluster, member: Member) -> None:
     await member.stop()
     await delete(member.directory)
     await cluster.start(member, {"auto-rejoin": "true"})
     member.is_learner = False
 
 
-async def force_and_rejoin(cluster: Cluster, _member: Member) -> None:
+async def force_and_rejoin(cluster: ProcessCluster, _member: Member) -> None:
     survivor = intact_voters(cluster)[0]
     for member in cluster.members:
         await member.stop()
@@ -91,25 +91,25 @@ async def force_and_rejoin(cluster: Cluster, _member: Member) -> None:
             await rejoin(cluster, member)
 
 
-async def start_the_others(cluster: Cluster, _member: Member) -> None:
+async def start_the_others(cluster: ProcessCluster, _member: Member) -> None:
     for member in silent_voters(cluster):
         await cluster.start(member)
 
 
-async def configure_peer_tls(cluster: Cluster, member: Member) -> None:
+async def configure_peer_tls(cluster: ProcessCluster, member: Member) -> None:
     await member.stop()
     member.has_peer_files = True
     await cluster.start(member)
 
 
-async def force_elsewhere(cluster: Cluster, member: Member) -> None:
+async def force_elsewhere(cluster: ProcessCluster, member: Member) -> None:
     await member.stop()
     member.peer_port = cluster.free_port()
     member.is_forced = True
     await cluster.start(member)
 
 
-async def unpack_anew(cluster: Cluster, member: Member) -> None:
+async def unpack_anew(cluster: ProcessCluster, member: Member) -> None:
     command = re.findall(LEFT_OVER, member.service.output())[-1]
     await member.stop()
     await demand("sh", "-c", command)
@@ -141,7 +141,7 @@ REFUSALS = [
 ]
 
 
-async def note_publication(cluster: Cluster, member: Member) -> None:
+async def note_publication(cluster: ProcessCluster, member: Member) -> None:
     """A member may have served before any check saw it. The others then list its client URLs."""
     if member.facts.is_emptied and not member.facts.has_served:
         for witness in intact_voters(cluster):
@@ -150,7 +150,7 @@ async def note_publication(cluster: Cluster, member: Member) -> None:
                     member.facts.has_served = True
 
 
-async def cure_one(cluster: Cluster, members: list[Member], cured: set[str]) -> bool:
+async def cure_one(cluster: ProcessCluster, members: list[Member], cured: set[str]) -> bool:
     """Runs the command of a case whose message and facts both match. Each has one try on a member."""
     for member in members:
         output = member.service.output()

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from certificates import HOSTS
 from check import await_service
 from client import encode
-from cluster import Cluster, Facts, Member, as_flags
+from cluster import Facts, Member, ProcessCluster, as_flags
 from commands import backup_of, copy, delete, endpoint_beside, etcdctl, eventually, find_leader, id_of
 from gateway import Unavailable
 from processes import Failure, demand
@@ -48,7 +48,7 @@ def validate(step: Step) -> None:
         raise ValueError(f"`{step}` is not a step")
 
 
-async def perform(cluster: Cluster, step: Step) -> None:
+async def perform(cluster: ProcessCluster, step: Step) -> None:
     known = VERBS[step.verb]
     members = [cluster.machine(name) for name in step.members]
     if known.needs_stop and any(member.service.is_started for member in members):
@@ -64,26 +64,26 @@ async def perform(cluster: Cluster, step: Step) -> None:
 
 
 @verb(is_for_each=False)
-async def check(cluster: Cluster, members: list[Member]) -> None:
+async def check(cluster: ProcessCluster, members: list[Member]) -> None:
     """Waits until these members, or all that are started, serve every acknowledged write and agree."""
     await await_service(cluster, members)
 
 
 @verb(r"\d+(\.\d+)?", is_for_each=False)
-async def pause(_cluster: Cluster, _members: list[Member], seconds: str) -> None:
+async def pause(_cluster: ProcessCluster, _members: list[Member], seconds: str) -> None:
     """Lets that many seconds pass."""
     await asyncio.sleep(float(seconds))
 
 
 @verb("|new|existing")
-async def start(cluster: Cluster, member: Member, state: str) -> None:
+async def start(cluster: ProcessCluster, member: Member, state: str) -> None:
     """Starts it under the supervisor; `new` or `existing` changes its initial cluster state."""
     member.state = state or member.state
     await cluster.start(member)
 
 
 @verb()
-async def watch(cluster: Cluster, member: Member) -> None:
+async def watch(cluster: ProcessCluster, member: Member) -> None:
     """Waits until its start fails, waits for other members, or serves its peers."""
 
     async def attempt() -> None:
@@ -94,19 +94,19 @@ async def watch(cluster: Cluster, member: Member) -> None:
 
 
 @verb()
-async def stop(_cluster: Cluster, member: Member) -> None:
+async def stop(_cluster: ProcessCluster, member: Member) -> None:
     """Stops it with SIGTERM."""
     await member.stop()
 
 
 @verb()
-async def kill(_cluster: Cluster, member: Member) -> None:
+async def kill(_cluster: ProcessCluster, member: Member) -> None:
     """Stops it with SIGKILL."""
     await member.stop(signal.SIGKILL)
 
 
 @verb(needs_stop=True)
-async def interrupt(cluster: Cluster, member: Member) -> None:
+async def interrupt(cluster: ProcessCluster, member: Member) -> None:
     """Starts a joining member, and kills it as soon as it has heard from a leader."""
 
     async def attempt() -> None:
@@ -119,7 +119,7 @@ async def interrupt(cluster: Cluster, member: Member) -> None:
 
 
 @verb()
-async def fill(cluster: Cluster, member: Member) -> None:
+async def fill(cluster: ProcessCluster, member: Member) -> None:
     """Writes 4 MB through it, which makes a join take longer."""
     value = encode("x" * 500_000)
     for _ in range(8):
@@ -127,7 +127,7 @@ async def fill(cluster: Cluster, member: Member) -> None:
 
 
 @verb()
-async def lead(cluster: Cluster, member: Member) -> None:
+async def lead(cluster: ProcessCluster, member: Member) -> None:
     """Makes it the leader."""
     target = str(int(await id_of(cluster, member, member), 16))
 
@@ -140,7 +140,7 @@ async def lead(cluster: Cluster, member: Member) -> None:
 
 
 @verb(is_for_each=False)
-async def stop_leader(cluster: Cluster, _members: list[Member]) -> None:
+async def stop_leader(cluster: ProcessCluster, _members: list[Member]) -> None:
     """Stops the leader, which must hand over to another member."""
     leader = await eventually(cluster, "a leader", lambda: find_leader(cluster))
     before = len(leader.service.output())
@@ -150,7 +150,7 @@ async def stop_leader(cluster: Cluster, _members: list[Member]) -> None:
 
 
 @verb(needs_stop=True)
-async def block(_cluster: Cluster, member: Member) -> None:
+async def block(_cluster: ProcessCluster, member: Member) -> None:
     """Responds with 503 at its peer URL until it is started, as a plaintext proxy does."""
 
     async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -162,7 +162,7 @@ async def block(_cluster: Cluster, member: Member) -> None:
 
 
 @verb("|learner", needs_stop=True)
-async def add(cluster: Cluster, member: Member, role: str) -> None:
+async def add(cluster: ProcessCluster, member: Member, role: str) -> None:
     """Runs `etcdctl member add`, also for a `learner`."""
     flags = [f"--peer-urls={member.peer_url}", *(["--learner"] if role else [])]
     printed = await etcdctl(cluster, endpoint_beside(cluster, member), "member", "add", member.name, *flags)
@@ -176,7 +176,7 @@ async def add(cluster: Cluster, member: Member, role: str) -> None:
 
 
 @verb()
-async def promote(cluster: Cluster, member: Member) -> None:
+async def promote(cluster: ProcessCluster, member: Member) -> None:
     """Runs `etcdctl member promote`."""
     if not member.is_learner:
         return  # The way out of a refusal has promoted it.
@@ -186,7 +186,7 @@ async def promote(cluster: Cluster, member: Member) -> None:
 
 
 @verb()
-async def remove(cluster: Cluster, member: Member) -> None:
+async def remove(cluster: ProcessCluster, member: Member) -> None:
     """Runs `etcdctl member remove`."""
     endpoint = endpoint_beside(cluster, member)
     await etcdctl(cluster, endpoint, "member", "remove", await id_of(cluster, member, endpoint))
@@ -194,7 +194,7 @@ async def remove(cluster: Cluster, member: Member) -> None:
 
 
 @verb(needs_stop=True)
-async def replace(cluster: Cluster, member: Member) -> None:
+async def replace(cluster: ProcessCluster, member: Member) -> None:
     """Empties it, runs `etcdctl member replace` with its URL, starts it, and waits until it votes under a new ID."""
     await wipe(cluster, member)
     endpoint = endpoint_beside(cluster, member)
@@ -216,7 +216,7 @@ async def replace(cluster: Cluster, member: Member) -> None:
 
 
 @verb("|there")
-async def update(cluster: Cluster, member: Member, where: str) -> None:
+async def update(cluster: ProcessCluster, member: Member, where: str) -> None:
     """Runs `etcdctl member update` with the peer URL of its settings, at another member or `there`."""
     endpoint = member if where else endpoint_beside(cluster, member)
     member_id = await id_of(cluster, member, endpoint)
@@ -225,40 +225,40 @@ async def update(cluster: Cluster, member: Member, where: str) -> None:
 
 
 @verb()
-async def change_address(_cluster: Cluster, member: Member) -> None:
+async def change_address(_cluster: ProcessCluster, member: Member) -> None:
     """Gives its settings another IP address."""
     member.host = HOSTS[(HOSTS.index(member.host) + 1) % len(HOSTS)]
 
 
 @verb()
-async def change_port(cluster: Cluster, member: Member) -> None:
+async def change_port(cluster: ProcessCluster, member: Member) -> None:
     """Gives its settings other ports for peers and clients."""
     member.peer_port = cluster.free_port()
     member.client_port = cluster.free_port()
 
 
 @verb()
-async def change_scheme(_cluster: Cluster, member: Member) -> None:
+async def change_scheme(_cluster: ProcessCluster, member: Member) -> None:
     """Changes the peer URL of its settings from http to https, or back."""
     member.peer_scheme = "https" if member.peer_scheme == "http" else "http"
     member.has_peer_files = True
 
 
 @verb("first|renewed|second|wrong-san")
-async def certify(_cluster: Cluster, member: Member, certificate: str) -> None:
+async def certify(_cluster: ProcessCluster, member: Member, certificate: str) -> None:
     """Sets its peer certificate: `first`, `renewed` or `wrong-san` of the first CA, or `second`."""
     member.certificate = certificate
     member.has_peer_files = True
 
 
 @verb("first-ca|second-ca|both-cas")
-async def trust(_cluster: Cluster, member: Member, trusted: str) -> None:
+async def trust(_cluster: ProcessCluster, member: Member, trusted: str) -> None:
     """Sets the CAs of its peers: `first-ca`, `second-ca` or `both-cas`."""
     member.trusted = trusted
 
 
 @verb(needs_stop=True)
-async def wipe(_cluster: Cluster, member: Member) -> None:
+async def wipe(_cluster: ProcessCluster, member: Member) -> None:
     """Deletes its data directory."""
     await delete(member.directory)
     member.keys = frozenset()
@@ -266,7 +266,7 @@ async def wipe(_cluster: Cluster, member: Member) -> None:
 
 
 @verb()
-async def go_on_from(cluster: Cluster, member: Member) -> None:
+async def go_on_from(cluster: ProcessCluster, member: Member) -> None:
     """Gives the cluster up on purpose, with all writes that this member's directory is not known to hold."""
     cluster.given_up = frozenset(cluster.writer.acknowledged) - member.keys
     cluster.writer.acknowledged = list(member.keys)
@@ -278,7 +278,7 @@ async def go_on_from(cluster: Cluster, member: Member) -> None:
 
 
 @verb(needs_stop=True)
-async def force(cluster: Cluster, member: Member) -> None:
+async def force(cluster: ProcessCluster, member: Member) -> None:
     """Goes on from it, and starts it with --force-new-cluster until it is next stopped."""
     if cluster.members != [member]:
         await go_on_from(cluster, member)
@@ -288,14 +288,14 @@ async def force(cluster: Cluster, member: Member) -> None:
 
 
 @verb()
-async def save(cluster: Cluster, member: Member) -> None:
+async def save(cluster: ProcessCluster, member: Member) -> None:
     """Runs `etcdctl snapshot save` at it."""
     cluster.snapshot_keys = member.keys
     await etcdctl(cluster, member, "snapshot", "save", str(cluster.folder / "data" / "snapshot"))
 
 
 @verb(needs_stop=True)
-async def restore(cluster: Cluster, member: Member) -> None:
+async def restore(cluster: ProcessCluster, member: Member) -> None:
     """Replaces its directory with `etcdutl snapshot restore`."""
     await delete(member.directory)
     flags = as_flags(cluster.identity(member))
@@ -306,7 +306,7 @@ async def restore(cluster: Cluster, member: Member) -> None:
 
 
 @verb(needs_stop=True)
-async def back_up(cluster: Cluster, member: Member) -> None:
+async def back_up(cluster: ProcessCluster, member: Member) -> None:
     """Copies its directory, as a cold backup."""
     await delete(backup_of(cluster, member))
     await copy(member.directory, backup_of(cluster, member))
@@ -314,7 +314,7 @@ async def back_up(cluster: Cluster, member: Member) -> None:
 
 
 @verb("|over", needs_stop=True)
-async def put_back(cluster: Cluster, member: Member, over: str) -> None:
+async def put_back(cluster: ProcessCluster, member: Member, over: str) -> None:
     """Replaces its directory with the cold backup, or unpacks that `over` it."""
     if not over:
         await delete(member.directory)
@@ -325,7 +325,7 @@ async def put_back(cluster: Cluster, member: Member, over: str) -> None:
 
 
 @verb(needs_stop=True)
-async def move(_cluster: Cluster, member: Member) -> None:
+async def move(_cluster: ProcessCluster, member: Member) -> None:
     """Moves its directory as if to another disk."""
     former = member.directory
     member.directory = former.with_name(f"{former.name}-moved")
@@ -335,7 +335,7 @@ async def move(_cluster: Cluster, member: Member) -> None:
 
 
 @verb("|advertised")
-async def drill(cluster: Cluster, member: Member, advertised: str) -> None:
+async def drill(cluster: ProcessCluster, member: Member, advertised: str) -> None:
     """Forces its cold backup on other ports, which may be `advertised`, and deletes all keys there."""
     double = cluster.machine("drill")
     await delete(double.directory)
@@ -357,7 +357,7 @@ async def drill(cluster: Cluster, member: Member, advertised: str) -> None:
 
 
 @verb(".+")
-async def logs(cluster: Cluster, member: Member, text: str) -> None:
+async def logs(cluster: ProcessCluster, member: Member, text: str) -> None:
     """Waits until ours has logged that text, in which <url:m1> and <id:m1> stand for a peer URL and an ID."""
     if cluster.side.is_reference:
         return
@@ -374,7 +374,7 @@ async def logs(cluster: Cluster, member: Member, text: str) -> None:
 
 
 @verb()
-async def exits(cluster: Cluster, member: Member) -> None:
+async def exits(cluster: ProcessCluster, member: Member) -> None:
     """Waits until ours exits with 1, and leaves it stopped. Real etcd may serve, so it is killed and emptied."""
 
     async def attempt() -> None:
@@ -392,7 +392,7 @@ async def exits(cluster: Cluster, member: Member) -> None:
 
 
 @verb()
-async def has_forgotten(cluster: Cluster, member: Member) -> None:
+async def has_forgotten(cluster: ProcessCluster, member: Member) -> None:
     """Demands that ours has none of the writes that were last given up."""
     if not cluster.side.is_reference:
         found = await eventually(cluster, "a read", lambda: member.gateway.call("kv/range", **ALL_KEYS))
@@ -401,7 +401,7 @@ async def has_forgotten(cluster: Cluster, member: Member) -> None:
 
 
 @verb(r"\d+", is_for_each=False)
-async def took_under(cluster: Cluster, _members: list[Member], seconds: str) -> None:
+async def took_under(cluster: ProcessCluster, _members: list[Member], seconds: str) -> None:
     """Demands that ours has finished the previous step in less than that many seconds."""
     if not cluster.side.is_reference and cluster.last_step_seconds >= int(seconds):
         raise Failure(f"a step is too slow: {cluster.last_step_seconds:.1f} s")

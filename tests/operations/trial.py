@@ -12,7 +12,7 @@ from pathlib import Path
 import steps
 import writes
 from admission import Admission
-from cluster import Cluster, Side
+from cluster import ProcessCluster, Side
 from commands import delete
 from processes import Failure
 from scenario import Scenario, Step
@@ -63,7 +63,7 @@ def last_complaints(log: str) -> list[str]:
     return [text[:LOG_WIDTH] for text in complaints.values()][-LOG_LINES:]
 
 
-async def play_steps(cluster: Cluster, scenario: Scenario) -> Outcome:
+async def play_steps(cluster: ProcessCluster, scenario: Scenario) -> Outcome:
     began = time.monotonic()
     outcome = Outcome(refusals=cluster.refusals)
     try:
@@ -95,7 +95,7 @@ class Trials:
         folder = Path(tempfile.mkdtemp(prefix=prefix, dir=self.folder))
         (folder / "data").mkdir()
         first_port = self.first_ports.popleft()
-        cluster = Cluster(side, scenario.settings, folder, range(first_port, first_port + PORTS.step))
+        cluster = ProcessCluster(side, scenario.settings, folder, range(first_port, first_port + PORTS.step))
         writer = asyncio.create_task(writes.keep_writing(cluster))
         try:
             outcome = await play_steps(cluster, scenario)
@@ -107,7 +107,7 @@ class Trials:
             # A cancellation must not leave members behind.
             await asyncio.shield(self.clean_up(cluster, first_port))
 
-    async def clean_up(self, cluster: Cluster, first_port: int) -> None:
+    async def clean_up(self, cluster: ProcessCluster, first_port: int) -> None:
         for member in cluster.machines.values():
             await member.stop(signal.SIGKILL)
         self.first_ports.append(first_port)

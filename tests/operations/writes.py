@@ -5,7 +5,7 @@ import contextlib
 import itertools
 
 from client import Json, encode
-from cluster import Cluster, Member
+from cluster import Member, ProcessCluster
 from gateway import Unavailable
 from processes import Failure
 from writer import ALL_KEYS, intact_keys
@@ -13,12 +13,12 @@ from writer import ALL_KEYS, intact_keys
 PAUSE = 0.8
 
 
-async def put(cluster: Cluster, member: Member) -> None:
+async def put(cluster: ProcessCluster, member: Member) -> None:
     with cluster.writer.new_key() as key:
         await member.gateway.call("kv/put", key=encode(key), value=encode(key))
 
 
-async def keep_writing(cluster: Cluster) -> None:
+async def keep_writing(cluster: ProcessCluster) -> None:
     """Writes to each voter in turn. One that hangs does not hold up the writes to the others."""
 
     async def attempt(member: Member) -> None:
@@ -33,7 +33,7 @@ async def keep_writing(cluster: Cluster) -> None:
             await asyncio.sleep(PAUSE)
 
 
-async def compare(cluster: Cluster, members: list[Member]) -> None:
+async def compare(cluster: ProcessCluster, members: list[Member]) -> None:
     """Demands that these members have every acknowledged write, and equal records up to a common revision."""
     wanted = frozenset(cluster.writer.acknowledged)
     responses = {}

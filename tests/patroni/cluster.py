@@ -13,7 +13,7 @@ PKI = "/etc/etcd/pki"
 OUR_ETCDCTL = f"etcdctl --cacert {PKI}/ca.crt --cert {PKI}/clients/admin.crt --key {PKI}/clients/admin.key"
 
 
-class Cluster:
+class PatroniEtcd:
     def __init__(self, hosts):
         self.hosts = hosts
         # It has the CA.

@@ -6,7 +6,7 @@ import re
 import sys
 import time
 
-from cluster import Cluster
+from cluster import PatroniEtcd
 from database import Database
 from host import Host
 from network import Network
@@ -30,7 +30,7 @@ class Life:
         run("mount -t tmpfs none /dev/shm")
         network = Network([APPLICATION, *MEMBERS.values()])
         network.connect(APPLICATION, os.getpid())
-        self.cluster = Cluster([Host(name, address, network) for name, address in MEMBERS.items()])
+        self.cluster = PatroniEtcd([Host(name, address, network) for name, address in MEMBERS.items()])
         self.cluster.begin_as_go_etcd()
         self.database = Database(self.cluster.hosts)
         primary, _ = self.database.settle()

@@ -2,7 +2,7 @@
 
 import re
 
-from cluster import Cluster, quoted_commands
+from cluster import HostCluster, quoted_commands
 from hosts import Host, eventually, power_on, require
 from scenario import scenario
 from setups import fed_with, openssl, token_in
@@ -10,11 +10,11 @@ from setups import fed_with, openssl, token_in
 from .members import rejoin
 
 
-def move(cluster: Cluster, host: Host) -> None:
+def move(cluster: HostCluster, host: Host) -> None:
     host.set_address(f"10.0.{cluster.subnet}.{21 + cluster.hosts.index(host)}")
 
 
-def move_all(cluster: Cluster) -> None:
+def move_all(cluster: HostCluster) -> None:
     """The first member stops early, so that it lacks an acknowledged write."""
     first, *others = cluster.hosts
     cluster.setup.stop(first)
@@ -25,11 +25,11 @@ def move_all(cluster: Cluster) -> None:
         move(cluster, host)
 
 
-def new_token(cluster: Cluster, issuer: Host, host: Host, create_token: str) -> str:
+def new_token(cluster: HostCluster, issuer: Host, host: Host, create_token: str) -> str:
     return token_in(cluster.follow(issuer, create_token.replace("NAME", host.name)))
 
 
-def with_token(cluster: Cluster, issuer: Host, host: Host, create_token: str, command: str) -> str:
+def with_token(cluster: HostCluster, issuer: Host, host: Host, create_token: str, command: str) -> str:
     """The command for `host`, with a token that `issuer` has just created."""
     return fed_with(new_token(cluster, issuer, host, create_token), command)
 
@@ -48,7 +48,7 @@ def revision_of(host: Host) -> int:
     where=lambda setup: setup.is_packaged and setup.has_our_ca,
     is_final=True,
 )
-def new_addresses(cluster: Cluster) -> None:
+def new_addresses(cluster: HostCluster) -> None:
     """all machines get new addresses; the daemon, doctor and `etcd recover` advise the same"""
     db1 = cluster.hosts[0]
     with cluster.writer.paused:
@@ -69,7 +69,7 @@ def new_addresses(cluster: Cluster) -> None:
 
 
 @scenario(where=lambda setup: setup.is_packaged and setup.has_our_ca, is_final=True)
-def new_addresses_few_cas(cluster: Cluster) -> None:
+def new_addresses_few_cas(cluster: HostCluster) -> None:
     """all machines get new addresses, and the one that is to recover has no CA keys"""
     db1 = cluster.hosts[0]
     db4 = cluster.add_host("db4")
@@ -93,7 +93,7 @@ def new_addresses_few_cas(cluster: Cluster) -> None:
 
 
 @scenario("recover", "rejoin", where=lambda setup: not setup.has_our_ca, is_final=True)
-def new_addresses_by_hand(cluster: Cluster) -> None:
+def new_addresses_by_hand(cluster: HostCluster) -> None:
     """all machines get new addresses, which the operator puts into the settings and certificates"""
     setup = cluster.setup
     db1 = cluster.hosts[0]
@@ -130,7 +130,7 @@ def new_addresses_by_hand(cluster: Cluster) -> None:
 
 
 @scenario("rejoin", where=lambda setup: setup.is_packaged and setup.has_our_ca, is_final=True)
-def one_new_address(cluster: Cluster) -> None:
+def one_new_address(cluster: HostCluster) -> None:
     """one machine gets a new address, and is not recovered beside the quorum of the others"""
     db3 = cluster.hosts[2]
     cluster.setup.stop(db3)
@@ -142,7 +142,7 @@ def one_new_address(cluster: Cluster) -> None:
     cluster.wait_until_gone(db3, "service", "member-down", "other-history")
 
 
-def reinstall(cluster: Cluster) -> list[Host]:
+def reinstall(cluster: HostCluster) -> list[Host]:
     """Gives all machines but the first an empty disk and a new CA. They form an empty cluster."""
     setup = cluster.setup
     for host in cluster.hosts[1:]:
@@ -167,7 +167,7 @@ def reinstall(cluster: Cluster) -> list[Host]:
 
 
 @scenario("stop", "recover", where=lambda setup: setup.has_tls and setup.has_unit, is_final=True)
-def reinstalled_majority(cluster: Cluster) -> None:
+def reinstalled_majority(cluster: HostCluster) -> None:
     """two machines are installed anew with another CA, and the third has the only copy of the data"""
     setup = cluster.setup
     db1 = cluster.hosts[0]

@@ -1,6 +1,6 @@
 """Backups that are missing, old or failing."""
 
-from cluster import Cluster
+from cluster import HostCluster
 from hosts import require
 from scenario import scenario
 
@@ -8,7 +8,7 @@ DIRECTORY = "/var/backups/etcd-daily"
 
 
 @scenario("enable-backups", where=lambda setup: setup.is_packaged)
-def old_backup(cluster: Cluster) -> None:
+def old_backup(cluster: HostCluster) -> None:
     """the timer has been off for days"""
     db2 = cluster.hosts[1]
     db2.run("systemctl stop etcd-backup.timer etcd-backup-first.timer && systemctl start etcd-backup")
@@ -18,7 +18,7 @@ def old_backup(cluster: Cluster) -> None:
 
 
 @scenario("make-backup", "read-backup-log", where=lambda setup: setup.is_packaged)
-def failed_backup(cluster: Cluster) -> None:
+def failed_backup(cluster: HostCluster) -> None:
     """the timer's last run has failed"""
     db1 = cluster.hosts[0]
     db1.run("systemctl start etcd-backup")
@@ -30,7 +30,7 @@ def failed_backup(cluster: Cluster) -> None:
 
 
 @scenario("start-archive", where=lambda setup: setup.is_packaged)
-def stopped_archive(cluster: Cluster) -> None:
+def stopped_archive(cluster: HostCluster) -> None:
     """the archive's service is enabled, and does not run"""
     db2 = cluster.hosts[1]
     db2.run("systemctl enable etcd-archive")
@@ -39,14 +39,14 @@ def stopped_archive(cluster: Cluster) -> None:
 
 
 @scenario("save-backup", takes_go_etcd=True)
-def no_snapshot(cluster: Cluster) -> None:
+def no_snapshot(cluster: HostCluster) -> None:
     """the directory that doctor is given has no snapshot"""
     cluster.doctor_flags = "--backup-dir '/root/our backups'"
     cluster.resolve(cluster.hosts[0], "backup", "save-backup")
 
 
 @scenario("run-archive")
-def no_archive(cluster: Cluster) -> None:
+def no_archive(cluster: HostCluster) -> None:
     """the archive that doctor is given is empty"""
     db1 = cluster.hosts[0]
     cluster.doctor_flags = "--archive /root/archive"
@@ -55,7 +55,7 @@ def no_archive(cluster: Cluster) -> None:
 
 
 @scenario("forget-backup", where=lambda setup: not setup.is_packaged)
-def orphaned_record(cluster: Cluster) -> None:
+def orphaned_record(cluster: HostCluster) -> None:
     """the last recorded backup is on a machine that is down"""
     db1, _, db3 = cluster.hosts
     db3.run("etcdctl snapshot backup /root/backups")

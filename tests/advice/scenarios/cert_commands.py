@@ -4,7 +4,7 @@ import json
 import re
 import shutil
 
-from cluster import Cluster
+from cluster import HostCluster
 from hosts import Host, eventually, require
 from scenario import scenario
 from setups import Setup, fed_with, token_in
@@ -31,7 +31,7 @@ def enrol_application(issuer: Host, host: Host) -> None:
     where=lambda setup: setup.has_our_ca,
     is_final=True,
 )
-def mistaken_revocations(cluster: Cluster) -> None:
+def mistaken_revocations(cluster: HostCluster) -> None:
     """a name and a token are mistyped, a used token is revoked, and then this machine's own certificate"""
     db1 = cluster.hosts[0]
     pki = cluster.setup.pki_flag
@@ -59,7 +59,7 @@ def mistaken_revocations(cluster: Cluster) -> None:
 
 
 @scenario("cert-leave", where=has_our_package, is_final=True)
-def client_named_as_member(cluster: Cluster) -> None:
+def client_named_as_member(cluster: HostCluster) -> None:
     """a name is revoked that a client shares with a member, which was meant"""
     db1, _, db3 = cluster.hosts
     db1.run("etcd cert issue client db3 --out /root/namesake")
@@ -71,7 +71,7 @@ def client_named_as_member(cluster: Cluster) -> None:
 
 
 @scenario("cert-add-hosts", "cert-issue", "cert-sign", where=lambda setup: setup.has_our_ca, is_final=True)
-def certificates_by_hand(cluster: Cluster) -> None:
+def certificates_by_hand(cluster: HostCluster) -> None:
     """a name is missing from a certificate, and others are made without a token"""
     db1, db2, _ = cluster.hosts
     pki = cluster.setup.pki_flag
@@ -94,7 +94,7 @@ def certificates_by_hand(cluster: Cluster) -> None:
 @scenario(
     "cert-init", "cert-set-address", "cert-status", "cert-create-member-token", where=has_our_package, is_final=True
 )
-def first_steps(cluster: Cluster) -> None:
+def first_steps(cluster: HostCluster) -> None:
     """a new machine has no certificates, and then a member that only localhost reaches"""
     new = cluster.add_host("new")
     cluster.follow(new, cluster.command_in(new.fails("etcd cert status"), "cert-init", "etcd init"))
@@ -112,7 +112,7 @@ def first_steps(cluster: Cluster) -> None:
 
 
 @scenario("cert-init-certificates", where=lambda setup: setup.has_unit and not setup.has_tls, is_final=True)
-def certificates_beside_a_member(cluster: Cluster) -> None:
+def certificates_beside_a_member(cluster: HostCluster) -> None:
     """`etcd init` would set up a second member on a machine"""
     db1 = cluster.hosts[0]
     refusal = db1.fails(f"etcd init --address {db1.address}")
@@ -122,7 +122,7 @@ def certificates_beside_a_member(cluster: Cluster) -> None:
 
 
 @scenario("cert-serve", where=lambda setup: setup.has_our_ca and not setup.has_unit)
-def issuer_without_unit(cluster: Cluster) -> None:
+def issuer_without_unit(cluster: HostCluster) -> None:
     """a token is created while the issuer does not run"""
     db1 = cluster.hosts[0]
     cluster.setup.stop_issuer(db1)
@@ -132,7 +132,7 @@ def issuer_without_unit(cluster: Cluster) -> None:
 
 
 @scenario("cert-recover-cas", "cert-renew-at-new-issuer", "cert-add-shared-name", where=has_our_package, is_final=True)
-def lost_issuers(cluster: Cluster) -> None:
+def lost_issuers(cluster: HostCluster) -> None:
     """all CA keys are lost but the root's, and clients know only the issuer of a lost machine"""
     db1, db2, db3 = cluster.hosts
     client = cluster.add_host("client")
@@ -163,7 +163,7 @@ def lost_issuers(cluster: Cluster) -> None:
 
 
 @scenario("cert-init-at-address", "cert-recover-backup", where=has_our_package, is_final=True)
-def new_machine_with_root_key(cluster: Cluster) -> None:
+def new_machine_with_root_key(cluster: HostCluster) -> None:
     """a new machine gets the root key, the CAs' certificates and a backup"""
     db1 = cluster.hosts[0]
     db1.run("etcdctl put saved value && systemctl start etcd-backup")

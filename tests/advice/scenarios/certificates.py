@@ -4,7 +4,7 @@ import re
 import subprocess
 import time
 
-from cluster import Cluster, quoted_commands
+from cluster import HostCluster, quoted_commands
 from hosts import Host, eventually, require
 from scenario import scenario
 from setups import OPENSSL_CA, Package, fed_with, token_in
@@ -16,7 +16,7 @@ SHORT_TTL = "60s"
 
 
 @scenario("start-issuer", where=lambda setup: setup.has_our_ca)
-def stopped_issuer(cluster: Cluster) -> None:
+def stopped_issuer(cluster: HostCluster) -> None:
     """an issuer is stopped"""
     db2 = cluster.hosts[1]
     cluster.wait_until_gone(db2, "issuer-down")
@@ -26,7 +26,7 @@ def stopped_issuer(cluster: Cluster) -> None:
 
 
 @scenario("rejoin", where=lambda setup: setup.has_our_ca, is_final=True)
-def first_machine(cluster: Cluster) -> None:
+def first_machine(cluster: HostCluster) -> None:
     """the first machine, whose certificates have its host name, is stopped and then left out of a recovery"""
     db1, db2, db3 = cluster.hosts
     setup = cluster.setup
@@ -49,7 +49,7 @@ def first_machine(cluster: Cluster) -> None:
 
 
 @scenario("renew-certificates", where=lambda setup: setup.has_our_ca, is_final=True)
-def overdue_certificate(cluster: Cluster) -> None:
+def overdue_certificate(cluster: HostCluster) -> None:
     """no issuer has renewed a member's certificate"""
     db1 = cluster.hosts[0]
     for host in cluster.hosts:
@@ -59,7 +59,7 @@ def overdue_certificate(cluster: Cluster) -> None:
 
 
 @scenario("renew-certificates", where=lambda setup: setup.has_tls and not setup.has_our_ca)
-def expired_certificate(cluster: Cluster) -> None:
+def expired_certificate(cluster: HostCluster) -> None:
     """a certificate of another CA has expired, for which there is no command"""
     db1, _, db3 = cluster.hosts
     cluster.setup.stop(db3)
@@ -81,7 +81,7 @@ def expired_certificate(cluster: Cluster) -> None:
     where=lambda setup: setup.is_packaged and not setup.has_our_ca,
     is_final=True,
 )
-def expiring_certificate(cluster: Cluster) -> None:
+def expiring_certificate(cluster: HostCluster) -> None:
     """a certificate of another CA is near its end, and the operator moves the cluster to the built-in CAs"""
     db1, *others = cluster.hosts
     (db1.folder / "ca.cnf").write_text(OPENSSL_CA)
@@ -105,7 +105,7 @@ def expiring_certificate(cluster: Cluster) -> None:
 
 
 @scenario("renew-applications", where=lambda setup: setup.is_packaged and setup.has_our_ca, is_final=True)
-def overdue_application(cluster: Cluster) -> None:
+def overdue_application(cluster: HostCluster) -> None:
     """the timer of an application's certificate is off"""
     db1 = cluster.hosts[0]
     db1.write("/etc/etcd/issuer.conf", f"ISSUER_OPTIONS=--ttl {SHORT_TTL}\n")
@@ -117,7 +117,7 @@ def overdue_application(cluster: Cluster) -> None:
 
 
 @scenario("schedule-renewal", where=lambda setup: setup.is_packaged and setup.has_our_ca, is_final=True)
-def new_client(cluster: Cluster) -> None:
+def new_client(cluster: HostCluster) -> None:
     """a machine joins as a client, and nothing renews its certificate yet"""
     new = cluster.add_host("client")
     token = token_in(cluster.hosts[0].run("etcd cert token create --role client --name app"))
@@ -132,7 +132,7 @@ def new_client(cluster: Cluster) -> None:
 
 
 @scenario("read-pki-log", where=lambda setup: setup.is_packaged and setup.has_our_ca, is_final=True)
-def failed_setup(cluster: Cluster) -> None:
+def failed_setup(cluster: HostCluster) -> None:
     """the unit that makes a new machine's certificates cannot write them"""
     new = cluster.add_host("new")
     drop_in = "/etc/systemd/system/etcd-pki.service.d/fault.conf"
@@ -154,7 +154,7 @@ def failed_setup(cluster: Cluster) -> None:
 
 
 @scenario("restart", where=lambda setup: setup.is_packaged and setup.has_our_ca)
-def refused_leave(cluster: Cluster) -> None:
+def refused_leave(cluster: HostCluster) -> None:
     """a member is to leave while another is down"""
     db1, _, db3 = cluster.hosts
     cluster.setup.stop(db3)
@@ -165,7 +165,7 @@ def refused_leave(cluster: Cluster) -> None:
 
 
 @scenario("create-token", "rejoin-with-token", where=lambda setup: setup.has_our_ca, is_final=True)
-def lost_machine(cluster: Cluster) -> None:
+def lost_machine(cluster: HostCluster) -> None:
     """a new machine at another address replaces one that is lost"""
     db1, _, lost = cluster.hosts
     cluster.discard(lost)
@@ -178,7 +178,7 @@ def lost_machine(cluster: Cluster) -> None:
     cluster.wait_until_gone(db1, "member-down")
 
 
-def start_as_printed(cluster: Cluster, host: Host, printed: str) -> None:
+def start_as_printed(cluster: HostCluster, host: Host, printed: str) -> None:
     command = re.search(r"(systemctl enable|(cd \S+ && )?etcd --config-file) [^`\n]*", printed)
     require(command, f"no command starts the member: {printed}")
     cluster.kinds.add("start")
@@ -186,7 +186,7 @@ def start_as_printed(cluster: Cluster, host: Host, printed: str) -> None:
 
 
 @scenario("start", where=lambda setup: setup.has_our_ca, is_final=True)
-def unstarted_member(cluster: Cluster) -> None:
+def unstarted_member(cluster: HostCluster) -> None:
     """a machine has joined, and its member does not run yet"""
     new = cluster.add_host("db4")
     start_as_printed(cluster, new, cluster.setup.join(new))
@@ -194,7 +194,7 @@ def unstarted_member(cluster: Cluster) -> None:
 
 
 @scenario("leave", "rotate-cas", "create-token", "join", where=lambda setup: setup.has_our_ca, is_final=True)
-def stolen_machine(cluster: Cluster) -> None:
+def stolen_machine(cluster: HostCluster) -> None:
     """a removed machine has valid certificates and the CA keys"""
     db1, db2, db3 = cluster.hosts
     cluster.remove(db3)

@@ -1,6 +1,6 @@
 """Certificates and CAs that have expired, and an issuer that has slept through a rotation."""
 
-from cluster import Cluster
+from cluster import HostCluster
 from hosts import eventually, power_on, require
 from scenario import scenario
 from setups import fed_with, token_in
@@ -9,7 +9,7 @@ from .cert_commands import enrol_application, has_our_package
 
 
 @scenario("cert-create-client-token", "cert-join-as-application", where=has_our_package, is_final=True)
-def expired_application(cluster: Cluster) -> None:
+def expired_application(cluster: HostCluster) -> None:
     """the certificate of an application has expired"""
     db1, db2, _ = cluster.hosts
     db1.write("/etc/etcd/issuer.conf", "ISSUER_OPTIONS=--ttl 1m\n")
@@ -28,7 +28,7 @@ def expired_application(cluster: Cluster) -> None:
 
 
 @scenario("cert-rotate-cas", "cert-rejoin", "cert-create-member-token", where=has_our_package, is_final=True)
-def expired_root(cluster: Cluster) -> None:
+def expired_root(cluster: HostCluster) -> None:
     """the root has expired, and with it every certificate; then all machines reboot"""
     db1, *others = cluster.hosts
     db1.run("etcd cert rotate-ca start --ca-ttl 70s && etcd cert rotate-ca finish")
@@ -60,7 +60,7 @@ def expired_root(cluster: Cluster) -> None:
 
 
 @scenario("create-token", "rejoin-with-token", where=has_our_package, is_final=True)
-def returning_issuer(cluster: Cluster) -> None:
+def returning_issuer(cluster: HostCluster) -> None:
     """a machine with the CA keys was off while the CAs were replaced"""
     db1, db2, db3 = cluster.hosts
     db3.kill()

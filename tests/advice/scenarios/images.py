@@ -4,7 +4,7 @@ import json
 import uuid
 from pathlib import Path
 
-from cluster import Cluster
+from cluster import HostCluster
 from hosts import Host, eventually, power_on, require
 from scenario import scenario
 from setups import fed_with, token_in
@@ -14,7 +14,7 @@ from .cert_commands import has_our_package
 ROOT = "/etc/etcd/pki/ca.crt"
 
 
-def boot_clone(cluster: Cluster, original: Host, layer: Path, name: str) -> Host:
+def boot_clone(cluster: HostCluster, original: Host, layer: Path, name: str) -> Host:
     """It has the address of the fourth host."""
     clone = Host([layer, *original.layers], cluster.subnet, 4)
     clone.name = name
@@ -22,7 +22,7 @@ def boot_clone(cluster: Cluster, original: Host, layer: Path, name: str) -> Host
     return clone
 
 
-def used_image(cluster: Cluster, name: str, command: str) -> tuple[Host, bytes]:
+def used_image(cluster: HostCluster, name: str, command: str) -> tuple[Host, bytes]:
     """A running clone of a machine on which `command` has run, and the image's root."""
     image = cluster.add_host("image")
     cluster.hosts.remove(image)
@@ -35,7 +35,7 @@ def used_image(cluster: Cluster, name: str, command: str) -> tuple[Host, bytes]:
 
 
 @scenario(where=has_our_package, is_final=True)
-def started_image(cluster: Cluster) -> None:
+def started_image(cluster: HostCluster) -> None:
     """etcd has started once in an image; a cluster begins on a clone, which then gets a new host name and ID"""
     clone, root = used_image(cluster, "first", "true")
     cluster.follow(clone, f"etcd init --name first --address {clone.address} --now")
@@ -52,7 +52,7 @@ def started_image(cluster: Cluster) -> None:
 
 
 @scenario("cert-replace-cas", where=has_our_package, is_final=True)
-def image_with_clients(cluster: Cluster) -> None:
+def image_with_clients(cluster: HostCluster) -> None:
     """the CA of an image has signed for a client, so it is not replaced unasked"""
     clone, root = used_image(cluster, "served", "etcdctl put key value && etcd cert issue client app")
     clone.run("systemctl start etcd")
@@ -67,7 +67,7 @@ def image_with_clients(cluster: Cluster) -> None:
     clone.destroy()
 
 
-def join_clone(cluster: Cluster, issuer: Host, original: Host) -> Host:
+def join_clone(cluster: HostCluster, issuer: Host, original: Host) -> Host:
     cluster.setup.stop(original)
     layer = original.image("db4")
     original.run("systemctl start etcd")
@@ -84,7 +84,7 @@ def join_clone(cluster: Cluster, issuer: Host, original: Host) -> Host:
 
 
 @scenario("cert-join-anew", where=has_our_package, is_final=True)
-def cloned_member(cluster: Cluster) -> None:
+def cloned_member(cluster: HostCluster) -> None:
     """a clone of a running member is to join under a new name"""
     db1, _, db3 = cluster.hosts
     cluster.hosts.append(join_clone(cluster, db1, db3))

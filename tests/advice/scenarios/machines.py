@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from cluster import Cluster
+from cluster import HostCluster
 from hosts import Host, eventually, require
 from scenario import scenario
 
@@ -14,7 +14,7 @@ LIBRARIES = Path(__file__).resolve().parents[2] / "it" / "support"
 
 
 @contextmanager
-def preloaded(cluster: Cluster, host: Host, library: str, variables: str) -> Iterator[None]:
+def preloaded(cluster: HostCluster, host: Host, library: str, variables: str) -> Iterator[None]:
     """Runs the service with a library of the process tests."""
     file = f"/opt/{library}.so"
     subprocess.run(["cc", "-shared", "-fPIC", "-o", host.path(file), LIBRARIES / f"{library}.c"], check=True)
@@ -27,7 +27,7 @@ def preloaded(cluster: Cluster, host: Host, library: str, variables: str) -> Ite
 
 
 @scenario("own-files", "restart", where=lambda setup: setup.user != "root")
-def files_of_root(cluster: Cluster) -> None:
+def files_of_root(cluster: HostCluster) -> None:
     """the store belongs to root, as after a start by hand"""
     db3 = cluster.hosts[2]
     cluster.setup.stop(db3)
@@ -36,7 +36,7 @@ def files_of_root(cluster: Cluster) -> None:
 
 
 @scenario("protect-key", "restart", where=lambda setup: setup.has_unit and setup.has_tls)
-def open_key(cluster: Cluster) -> None:
+def open_key(cluster: HostCluster) -> None:
     """the member's key belongs to root, and everybody can read it"""
     db3 = cluster.hosts[2]
     key = "/etc/etcd/pki/server.key" if cluster.setup.has_our_ca else cluster.setup.settings(db3)["key-file"]
@@ -47,7 +47,7 @@ def open_key(cluster: Cluster) -> None:
 
 
 @scenario("show-load", where=lambda setup: setup.has_unit)
-def slow_disk(cluster: Cluster) -> None:
+def slow_disk(cluster: HostCluster) -> None:
     """a member's syncs are slow; the command only shows the clients"""
     db3 = cluster.hosts[2]
     with preloaded(cluster, db3, "shim", f"SHIM_ROOT={cluster.setup.data_dir(db3)} SHIM_SYNC_MS=50"):
@@ -58,7 +58,7 @@ def slow_disk(cluster: Cluster) -> None:
 
 
 @scenario("sync-clock", where=lambda setup: setup.has_unit)
-def wrong_clock(cluster: Cluster) -> None:
+def wrong_clock(cluster: HostCluster) -> None:
     """a member's clock is ahead; the host's time service is a stand-in that ends the offset"""
     db1, _, db3 = cluster.hosts
     db3.write("/opt/offset", "200")
@@ -71,7 +71,7 @@ def wrong_clock(cluster: Cluster) -> None:
 
 
 @scenario("enable-authentication", where=lambda setup: not setup.has_tls, is_final=True)
-def open_access(cluster: Cluster) -> None:
+def open_access(cluster: HostCluster) -> None:
     """everybody may read and write"""
     db1 = cluster.hosts[0]
     cluster.follow(db1, cluster.advised(db1, "no-authentication", "enable-authentication"), typed="secret\nsecret\n")
@@ -82,7 +82,7 @@ def open_access(cluster: Cluster) -> None:
 
 
 @scenario(where=lambda setup: not setup.has_tls, is_final=True)
-def plaintext(cluster: Cluster) -> None:
+def plaintext(cluster: HostCluster) -> None:
     """the ports have no TLS; the operator changes the URLs, with certificates as in the runbook"""
     db1 = cluster.hosts[0]
     setup = cluster.setup

@@ -2,13 +2,13 @@
 
 from collections.abc import Callable
 
-from cluster import Cluster
+from cluster import HostCluster
 from hosts import Host, eventually, require
 from scenario import scenario
 from setups import as_flags
 
 
-def rejoin(cluster: Cluster, host: Host, command: str, typed: str | None = None) -> None:
+def rejoin(cluster: HostCluster, host: Host, command: str, typed: str | None = None) -> None:
     """Where no command is printed, the advice is to add the member's own flags."""
     cluster.follow(host, command or cluster.setup.with_settings(host, "rejoin"), typed)
     if not cluster.setup.has_unit:
@@ -16,7 +16,7 @@ def rejoin(cluster: Cluster, host: Host, command: str, typed: str | None = None)
     eventually(lambda: cluster.check_voter(host))
 
 
-def recover(cluster: Cluster, command: str, rejoin_command: str) -> None:
+def recover(cluster: HostCluster, command: str, rejoin_command: str) -> None:
     db1, *others = cluster.hosts
     cluster.follow(db1, command, typed="yes\n")
     if not cluster.setup.has_unit:
@@ -28,7 +28,7 @@ def recover(cluster: Cluster, command: str, rejoin_command: str) -> None:
 
 
 @scenario("restart")
-def stopped_member(cluster: Cluster) -> None:
+def stopped_member(cluster: HostCluster) -> None:
     """a member is stopped, as seen from another"""
     db1, _, db3 = cluster.hosts
     cluster.setup.stop(db3)
@@ -37,7 +37,7 @@ def stopped_member(cluster: Cluster) -> None:
 
 
 @scenario("restart", "read-log", where=lambda setup: setup.has_unit)
-def stopped_service(cluster: Cluster) -> None:
+def stopped_service(cluster: HostCluster) -> None:
     """a member is stopped, as seen on its machine"""
     db3 = cluster.hosts[2]
     cluster.setup.stop(db3)
@@ -46,7 +46,7 @@ def stopped_service(cluster: Cluster) -> None:
     cluster.resolve(db3, "service", "restart")
 
 
-def advice_after_wipe(cluster: Cluster, host: Host, other: Host, start: Callable[[], None]) -> str:
+def advice_after_wipe(cluster: HostCluster, host: Host, other: Host, start: Callable[[], None]) -> str:
     """The member of `host` is stopped, and has no data."""
     from_elsewhere = cluster.advised(other, "member-down", "rejoin", has_command=cluster.setup.has_unit)
     command = cluster.hint_after(host, start)
@@ -57,7 +57,7 @@ def advice_after_wipe(cluster: Cluster, host: Host, other: Host, start: Callable
 
 
 @scenario("rejoin")
-def wiped_disk(cluster: Cluster) -> None:
+def wiped_disk(cluster: HostCluster) -> None:
     """a member starts without its data; the daemon and doctor advise the same"""
     db1, _, db3 = cluster.hosts
     setup = cluster.setup
@@ -68,7 +68,7 @@ def wiped_disk(cluster: Cluster) -> None:
 
 
 @scenario()
-def removed_member(cluster: Cluster) -> None:
+def removed_member(cluster: HostCluster) -> None:
     """a member is removed by mistake, and its log says how it returns"""
     db1, _, db3 = cluster.hosts
     rejoin(cluster, db3, cluster.hint_after(db3, lambda: cluster.remove(db3)))
@@ -76,7 +76,7 @@ def removed_member(cluster: Cluster) -> None:
 
 
 @scenario("keep-off", "rejoin", where=lambda setup: setup.has_unit)
-def retired_service(cluster: Cluster) -> None:
+def retired_service(cluster: HostCluster) -> None:
     """the service of a removed member is kept off, and returns later"""
     db1, db2, db3 = cluster.hosts
     cluster.remove(db3)
@@ -87,7 +87,7 @@ def retired_service(cluster: Cluster) -> None:
 
 
 @scenario("remove-member", takes_go_etcd=True)
-def absent_member(cluster: Cluster) -> None:
+def absent_member(cluster: HostCluster) -> None:
     """a member was added, and never starts"""
     db1 = cluster.hosts[0]
     eventually(lambda: db1.run(f"etcdctl member add db4 --learner --peer-urls {cluster.setup.url(db1, 2390)}"))
@@ -95,7 +95,7 @@ def absent_member(cluster: Cluster) -> None:
 
 
 @scenario("list-members", where=lambda setup: setup.exports_connection)
-def dead_endpoint(cluster: Cluster) -> None:
+def dead_endpoint(cluster: HostCluster) -> None:
     """one of a client's endpoints has a wrong port"""
     db1 = cluster.hosts[0]
     db1.variables["ETCDCTL_ENDPOINTS"] += f",{cluster.setup.url(db1, 2390)}"
@@ -106,7 +106,7 @@ def dead_endpoint(cluster: Cluster) -> None:
 
 
 @scenario("stop", "save-store", "remove-member", "rejoin", "disarm-alarms")
-def corrupt_member(cluster: Cluster) -> None:
+def corrupt_member(cluster: HostCluster) -> None:
     """the alarm CORRUPT is raised for a member"""
     db3 = cluster.hosts[2]
     cluster.raise_corruption(db3)
@@ -123,7 +123,7 @@ def corrupt_member(cluster: Cluster) -> None:
 
 
 @scenario("save-snapshot", where=lambda setup: setup.is_go_etcd, takes_go_etcd=True, is_final=True)
-def corrupt_go_member(cluster: Cluster) -> None:
+def corrupt_go_member(cluster: HostCluster) -> None:
     """the same for a member of the Go etcd"""
     db1, _, db3 = cluster.hosts
     cluster.raise_corruption(db3)
@@ -141,7 +141,7 @@ def corrupt_go_member(cluster: Cluster) -> None:
 
 
 @scenario("recover", "rejoin", is_final=True)
-def lost_quorum(cluster: Cluster) -> None:
+def lost_quorum(cluster: HostCluster) -> None:
     """two members are lost, and return after the recovery"""
     db1, *others = cluster.hosts
     with cluster.writer.paused:
@@ -157,7 +157,7 @@ def lost_quorum(cluster: Cluster) -> None:
 
 
 @scenario("recover-backup", is_final=True)
-def lost_data(cluster: Cluster) -> None:
+def lost_data(cluster: HostCluster) -> None:
     """all members lose their data, and a snapshot is left"""
     db1 = cluster.hosts[0]
     with cluster.writer.paused:
@@ -176,7 +176,7 @@ def lost_data(cluster: Cluster) -> None:
 
 
 @scenario("rejoin", where=lambda setup: not setup.has_our_ca, starts_members=True)
-def ran_alone(cluster: Cluster) -> None:
+def ran_alone(cluster: HostCluster) -> None:
     """a machine has run alone before it gets the settings of three"""
     db3 = cluster.hosts[2]
     setup = cluster.setup

@@ -1,11 +1,11 @@
 """History, the quota, alarms, and settings that are changed for them."""
 
-from cluster import Cluster
+from cluster import HostCluster
 from hosts import eventually, require
 from scenario import scenario
 
 
-def fill_quota(cluster: Cluster) -> None:
+def fill_quota(cluster: HostCluster) -> None:
     settings = {"quota-backend-bytes": "2000000"}
     if cluster.setup.compacts_near_quota():
         settings["compact-near-quota"] = "false"
@@ -15,7 +15,7 @@ def fill_quota(cluster: Cluster) -> None:
 
 
 @scenario("set")
-def growing_history(cluster: Cluster) -> None:
+def growing_history(cluster: HostCluster) -> None:
     """nothing compacts the history"""
     setup = cluster.setup
     if setup.compacts_near_quota():
@@ -34,7 +34,7 @@ def growing_history(cluster: Cluster) -> None:
 
 
 @scenario("unset")
-def forced_start(cluster: Cluster) -> None:
+def forced_start(cluster: HostCluster) -> None:
     """--force-new-cluster was left in a member's settings"""
     db3 = cluster.hosts[2]
     setup = cluster.setup
@@ -50,14 +50,14 @@ def forced_start(cluster: Cluster) -> None:
 
 
 @scenario("disarm-alarms")
-def frozen_cluster(cluster: Cluster) -> None:
+def frozen_cluster(cluster: HostCluster) -> None:
     """a migration has frozen the cluster, and is given up"""
     cluster.hosts[0].run("etcdctl freeze")
     cluster.resolve(cluster.hosts[0], "frozen", "disarm-alarms")
 
 
 @scenario("show-space", "compact", "disarm-alarms", is_final=True)
-def full_quota(cluster: Cluster) -> None:
+def full_quota(cluster: HostCluster) -> None:
     """history fills the quota"""
     db1 = cluster.hosts[0]
     fill_quota(cluster)
@@ -68,7 +68,7 @@ def full_quota(cluster: Cluster) -> None:
 
 
 @scenario("defragment", where=lambda setup: setup.is_go_etcd, takes_go_etcd=True, is_final=True)
-def full_go_quota(cluster: Cluster) -> None:
+def full_go_quota(cluster: HostCluster) -> None:
     """the same for the Go etcd"""
     fill_quota(cluster)
     cluster.resolve(cluster.hosts[0], "quota", "compact", "defragment")
