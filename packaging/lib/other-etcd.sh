@@ -18,6 +18,19 @@ refuse() { # REASON, and the advice on standard input
   exit 1
 }
 
+# Members before 1.0.2 cannot share a cluster with this one. A program that does not run is replaced, to repair it.
+refuse_old_release() {
+  is_our_program /usr/bin/etcd || return 0
+  installed=$(timeout 10 env -i /usr/bin/etcd --version 2>/dev/null </dev/null | sed -n 's/^.*etcd in Rust \([0-9.]*\).*/\1/p')
+  case $installed in
+  0.* | 1.0.[01])
+    refuse "/usr/bin/etcd is release $installed, which this package cannot upgrade" <<'TEXT'
+Upgrade every member of the cluster to 1.0.2 first, and then install this package. CHANGELOG.md says how.
+TEXT
+    ;;
+  esac
+}
+
 # Sets $unit to the file of etcd.service, and $starts to the program that it starts. Both may be empty.
 # It reads the files, because systemd may not run, or not respond.
 read_unit() {
@@ -89,7 +102,7 @@ go_data() {
     if [ -e "$directory/member/snap/db" ] && [ ! -e "$directory/member/format" ]; then echo "$directory" && return; fi
   done
 }
-# Some builds of 0.1.0 have the header only beside member/.
+# The oldest stores have the file format only beside member/.
 has_our_store() {
   for file in /etc/etcd/pki/member.json /var/lib/etcd/member/format /var/lib/etcd/format \
     /var/lib/etcd/*/member/format /var/lib/etcd/*/format; do

@@ -77,8 +77,7 @@ find usr/share/doc -type f -printf '%%%%doc /%%p\n' >>%{_topdir}/completions
 # CentOS 7's Go etcd has this package's name, so any yum update comes here, and this program cannot join its cluster.
 # When this scriptlet fails, rpm leaves the old package as it is.
 . packaging/lib/other-etcd.sh
-. packaging/lib/private-tmp.sh
-refuse_data_in_private_tmp
+refuse_old_release
 
 # No file of this package is installed yet, but the process that installs it has the package open.
 unpack_program() {
@@ -208,10 +207,6 @@ fi
 if [ $1 -eq 1 ]; then
   [ -n "$own_unit" ] || systemctl preset etcd.service >/dev/null 2>&1 || :
   /usr/lib/etcd/prepare-timers new
-fi
-# Up to 0.20.1, the generator gave CentOS's kept unit its name in the journal.
-if [ -f /run/systemd/generator/etcd.service.d/00-0-journal.conf ]; then
-  install -D -m 644 /run/systemd/generator/etcd.service.d/00-0-journal.conf /etc/systemd/system/etcd.service.d/00-0-journal.conf
 fi
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload >/dev/null 2>&1 || :

@@ -36,16 +36,14 @@ check_image() {
     isolated_python compose.py "$source/packaging/compose/compose.yaml" "$work/image"
 }
 
-# Today's manifests need Kubernetes' API. Those of an earlier release, which people still run, are played here.
+# The manifests need Kubernetes' API, so only tests/kubernetes runs them.
 check_manifests() {
-  local folder=$work/kubernetes released=$source/tests/released/kubernetes
-  check "Kubernetes' schema knows the manifests" \
-    "$validator/bin/kubernetes-validate" --strict "$source"/packaging/kubernetes/*.yaml "$released"/*.yaml
-  sed 's/readinessProbe/readynessProbe/' "$released/etcd.yaml" >"$work/wrong.yaml"
+  local folder=$work/kubernetes manifests=$source/packaging/kubernetes
+  check "Kubernetes' schema knows the manifests" "$validator/bin/kubernetes-validate" --strict "$manifests"/*.yaml
+  sed 's/readinessProbe/readynessProbe/' "$manifests/etcd.yaml" >"$work/wrong.yaml"
   refused "Kubernetes' schema finds a fault" "$validator/bin/kubernetes-validate" --strict "$work/wrong.yaml"
   mkdir "$folder"
-  check "the certificates of the manifests are made" \
-    env PATH="$programs:$PATH" "$source/packaging/kubernetes/make-pki" "$folder/pki"
-  check "three members with the settings of the released manifests are ready, and one cluster" \
-    isolated_python members.py "$released/etcd.yaml" "$folder/pki-authority" "$folder/pki" "$programs"
+  check "the CAs for the manifests are made" env PATH="$programs:$PATH" "$manifests/make-pki" "$folder/pki"
+  check "the files for their Secret exist" \
+    ls "$folder"/pki/{,client-,peer-}ca.crt "$folder"/pki-authority/ca/{client,peer}-ca.key
 }

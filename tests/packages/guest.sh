@@ -404,7 +404,6 @@ leaves() {
 case $1 in
 rpm)
   made_anew; unresolved; starts; archives; survives; backups_follow_their_settings
-  upgrade_spares_private_tmp sh /guest/PREIN 2
   ;;
 rpm-again) back; issuer_runs; serves_without_newer_sandbox; gives_the_member_no_key_for_a_link; tutorial; waits; upgrades_alone; scriptlets ;;
 deb)
@@ -415,7 +414,6 @@ deb)
   starts
   repeated survives
   upgrades
-  upgrade_spares_private_tmp apt-get -qq install --reinstall etcd
   keeps_data_out_of_private_tmp
   serves_metrics_in_plaintext
   outlives_the_watchdog_as_a_proxy

@@ -191,22 +191,6 @@ keeps_data_out_of_private_tmp() {
   ok "a store or a backup in the unit's private /tmp is refused, and the cures work"
 }
 
-# As if an earlier release ran on a store there.
-upgrade_spares_private_tmp() { # COMMAND-THAT-INSTALLS...
-  local pid
-  pid=$(shows MainPID)
-  as_the_member mkdir -p /var/tmp/data/member
-  if "$@" >/root/refusal 2>&1; then echo "this was not to succeed: $*"; return 1; fi
-  is MainPID "$pid"
-  # apt passes the text through a terminal.
-  grep '^  mv -T ' /root/refusal | tr -d '\r' | sh -e
-  is ActiveState inactive
-  test -d /var/tmp/etcd.kept/tmp/data/member
-  rm -r /root/refusal /var/tmp/etcd.kept
-  reload_and_restart
-  ok "an upgrade whose restart would delete a store is refused, and its advice keeps the store"
-}
-
 http_status() { # PORT PATH
   local status
   exec 3<>"/dev/tcp/127.0.0.1/$1"

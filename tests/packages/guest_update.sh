@@ -1,12 +1,21 @@
-# Part of guest.sh: the previous version serves, and an update of the whole system brings this one.
+# Part of guest.sh: the last release serves, and an update of the whole system brings this one.
 # shellcheck shell=bash
 
 rpm_version() { rpm --query --queryformat '%{VERSION}-%{RELEASE}' etcd; }
 deb_version() { dpkg-query --show --showformat '${Version}' etcd; }
 
+# The installed program is given an older number. Nothing runs it as a service yet.
+refuses_older_release() { # INSTALLER
+  mv /usr/bin/etcd /usr/bin/released-etcd
+  LC_ALL=C sed 's/1[.]0[.]2/1.0.1/g' /usr/bin/released-etcd >/usr/bin/etcd
+  chmod 755 /usr/bin/etcd
+  changes_nothing 'is release 1.0.1*to 1.0.2 first' "$1"
+  mv /usr/bin/released-etcd /usr/bin/etcd
+}
+
 updates_running_service() { # COMMAND-THAT-PRINTS-THE-VERSION COMMAND-THAT-UPDATES...
   local old new own pid files keys commit backup
-  # As an installation from before the default backups, whatever the previous version is.
+  # As an installation from before the default backups.
   rm -f /etc/etcd/backup-defaults.conf
   systemctl daemon-reload
   echo '#edited' >>/etc/etcd/etcd.conf
@@ -17,8 +26,6 @@ updates_running_service() { # COMMAND-THAT-PRINTS-THE-VERSION COMMAND-THAT-UPDAT
   install -m 644 /dev/stdin /etc/etcd/archive.conf <<<AWS_SECRET_ACCESS_KEY=secret
   old=$("$1") pid=$(shows MainPID) files=$(cksum /etc/etcd/etcd.conf /etc/etcd/pki/*.crt)
   keys=$(cksum /etc/etcd/pki/ca/*.key)
-  # Without the issuer's unit the keys are the member's, and the update has to take them away.
-  [ -e /usr/lib/systemd/system/etcd-issuer.service ] || as_etcd cat /etc/etcd/pki/ca/client-ca.key >/dev/null
   ok "$old serves"
   "${@:2}" >/dev/null
   new=$("$1")
@@ -52,6 +59,7 @@ updates_running_service() { # COMMAND-THAT-PRINTS-THE-VERSION COMMAND-THAT-UPDAT
 updates_by_yum() {
   # The programs of ETCD_EARLIER_DIR may need a newer glibc than the stand-in for CentOS 7 provides.
   rpm --install --nodeps --nosignature /srv/previous/etcd-*.rpm
+  refuses_older_release by_rpm
   mkdir -p /etc/yum.repos.d
   printf '[base]\nname=base\nbaseurl=file:///srv/theirs\ngpgcheck=0\n' >/etc/yum.repos.d/base.repo
   cp /guest/blocks/repository /etc/yum.repos.d/etcd.repo
@@ -62,6 +70,7 @@ updates_by_yum() {
 
 updates_by_apt() {
   apt_install /srv/previous
+  refuses_older_release by_dpkg
   sed -i 's|/srv/previous|/srv/etcd|' /etc/apt/sources.list.d/etcd.list
   apt-get -qq update
   updates_running_service deb_version apt-get -qq upgrade

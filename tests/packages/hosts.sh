@@ -49,27 +49,17 @@ move_three_hosts() {
 
 secure_a_cluster() { tell_story DEBIAN_ETCD_DIR="$debian_etcd"; }
 
-build_release() { # EARLIER-VERSION
-  [[ -n ${ETCD_EARLIER_DIR:-} ]] || fail "ETCD_EARLIER_DIR must name the programs of $1; .ci/run trust builds them"
-  git -C "$source" archive --prefix=earlier-sources/ "${commit_of[$1]}" | tar -C "$work" -x
-  build_earlier "$work/earlier-sources" "$ETCD_EARLIER_DIR" "$work/earlier"
-}
-
-tell_story_after() { # EARLIER-VERSION
-  build_release "$1"
-  tell_story EARLIER_VERSION="$1"
-}
-
 need_python_apt() {
   cached "$tools/python-apt" unpack_debs python3-apt python-apt-common || fail "apt-get cannot download python3-apt"
   once "$work/layers/python-apt" copy_python_apt
 }
 
 run_the_role_on_newest_ansible() {
+  has_release "the upgrade by the newest Ansible" || return 0
   need_newest_ansible
   need_python_apt
-  build_release 0.15.1
-  tell_story ANSIBLE_DIR="$tools/ansible-newest/bin" EARLIER_VERSION=0.15.1 container_seconds=3600
+  build_release "$work/earlier"
+  tell_story ANSIBLE_DIR="$tools/ansible-newest/bin" EARLIER_VERSION="$release_version" container_seconds=3600
 }
 
 run_the_role() {

@@ -1,4 +1,4 @@
-"""image.py IMAGE ROOT-IMAGE GO-ETCD: the images in the place of the Go etcd's, and of our earlier one."""
+"""image.py IMAGE ROOT-IMAGE GO-ETCD: the images in the place of the Go etcd's."""
 
 import json
 import os
@@ -75,7 +75,7 @@ def keeps_its_own_data():
     volume = alone.volumes[VOLUME]
     assert os.listdir(volume) == ["data"]
     serves_foo(Container(image, entrypoint=["/usr/bin/etcd"], volumes=alone.volumes))
-    # Our earlier image kept the data there in spite of such a file.
+    # Data that lies in the volume is found in spite of such a file.
     (volume / "etcd.yml").write_text("data-dir: /var/etcd/data\n")
     serves_foo(Container(image, ["--config-file=etcd.yml"], volumes=alone.volumes))
     Container(image, ["etcdutl", "snapshot", "restore", "/tmp/foo.db"], volumes=alone.volumes).wait()

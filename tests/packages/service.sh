@@ -8,7 +8,7 @@ copy_guest_scripts() { # ROOT
   cp -r "$here"/{guest*.sh,play.sh,../support/waiting.sh,../manual/transcript.sh} "$blocks" "$1/guest/"
   # CentOS has them, since yum needs them.
   cp /usr/bin/rpm2cpio "$(command -v cpio)" "$1/usr/bin/"
-  for script in PREIN POSTIN PREUN POSTUN; do rpm -qp --qf "%{$script}" "$rpm" >"$1/guest/$script" 2>/dev/null; done
+  for script in POSTIN PREUN POSTUN; do rpm -qp --qf "%{$script}" "$rpm" >"$1/guest/$script" 2>/dev/null; done
 }
 
 boot() { # ROOT PART OPTION-OF-SYSTEMD-NSPAWN...

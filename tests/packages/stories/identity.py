@@ -10,7 +10,7 @@ from hosts import eventually, power_on, require
 from lab import CLIENT, OUTSIDE, Lab, chapter, copy
 from life import ROOT_KEY
 from scenarios.images import join_clone
-from trust import APP, JOB, PREVIOUS_JOB, form_used_cluster, on_disk, play_stories, upgrade_after
+from trust import APP, JOB, PREVIOUS_JOB, form_used_cluster, on_disk, play_stories
 
 
 def serial_of(holder: Holder) -> str:
@@ -129,9 +129,3 @@ def identify_on_new_cluster(lab: Lab) -> None:
     form_used_cluster(lab)
     failed = play_stories(lab, STORIES)
     require(not failed, f"on the new cluster: {failed}")
-
-
-def identify_on_upgraded_cluster(lab: Lab) -> None:
-    upgrade_after(lab, form_used_cluster)
-    failed = play_stories(lab, STORIES)
-    require(not failed, f"on the upgraded cluster: {failed}")

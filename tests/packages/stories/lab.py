@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from client import tls_context
-from cluster import Cluster
+from cluster import HostCluster
 from hosts import LAYERS, SOURCE, WORK, Failure, Host, Shell, eventually, power_on, require
 from setups import Package, token_in
 from writer import Writer
@@ -57,10 +57,7 @@ def copy(destination: Path, *sources: Path) -> None:
 class Workstation(Shell):
     def __init__(self) -> None:
         self.name = "the workstation"
-        self.use_programs(PROGRAMS)
-
-    def use_programs(self, folder: Path) -> None:
-        self.variables = {"PATH": f"{folder}:/usr/sbin:/usr/bin"}
+        self.variables = {"PATH": f"{PROGRAMS}:/usr/sbin:/usr/bin"}
 
     def entrance(self) -> list[str]:
         return ["env", "--ignore-environment", f"--chdir={WORK}"]
@@ -84,7 +81,7 @@ class Machine(Host):
         if token:
             text = re.sub(r"(?m)^(?=etcd (join|rejoin -))", f"echo {token} | ", text)
         printed = self.play_text(text)
-        if compared and self.lab.compares_outputs:
+        if compared:
             keep_transcript(block(name), printed)
         return printed
 
@@ -163,7 +160,7 @@ def is_as_before(states: dict[Machine, list[object]]) -> None:
         require(host.state() == before, f"{host.name} has another process, certificate or setting")
 
 
-class Lab(Cluster):
+class Lab(HostCluster):
     """Its `hosts` are those that the writer writes to. The machines with a number are all that there are."""
 
     def __init__(self) -> None:
@@ -172,7 +169,6 @@ class Lab(Cluster):
         self.layers = [LAYERS / "guest", LAYERS / "package"]
         # What happens to each new machine before its first boot.
         self.install: Callable[[Machine], None] = lambda _: None
-        self.compares_outputs = True
 
     def __getitem__(self, number: int) -> Machine:
         return self.machines[number]

@@ -275,7 +275,7 @@ def shorten_certificates(host: Machine) -> None:
 
 
 def live_with_one_issuer(lab: Lab) -> None:
-    """Members that joined without the right to issue, by the commands that scripts for earlier releases have."""
+    """Members that joined without the right to issue, by the commands of `etcd cert` with explicit URLs."""
     lab.install = shorten_certificates
     db1, db2, db3 = one_node_with_data(lab, TTL)
     db1.run("""etcd cert init --name db1 --config-out /etc/etcd/etcd.conf.yml \

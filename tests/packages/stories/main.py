@@ -5,12 +5,12 @@ import sys
 from disasters import survive_disasters
 from go_hosts import move_three_hosts
 from hosts import set_up_namespaces
-from identity import identify_on_new_cluster, identify_on_upgraded_cluster
+from identity import identify_on_new_cluster
 from lab import Lab
 from life import live_on_three_hosts, live_with_one_issuer
 from role import run_the_role
 from role_migration import migrate_by_role
-from role_upgrade import upgrade_early_release_by_role
+from role_upgrade import upgrade_release_by_role
 from rollout import roll_out
 from transition import (
     secure_after_expiry,
@@ -21,7 +21,7 @@ from transition import (
     secure_with_a_lost_member,
     secure_without_key,
 )
-from trust import trust_new_cluster, trust_upgraded_cluster
+from trust import trust_new_cluster
 from tutorial import follow_the_tutorial
 from unattended import set_up_unattended
 
@@ -33,12 +33,10 @@ STORIES = {
     "unattended": set_up_unattended,
     "go_hosts": move_three_hosts,
     "trust": trust_new_cluster,
-    "trust_upgraded": trust_upgraded_cluster,
     "identity": identify_on_new_cluster,
-    "identity_upgraded": identify_on_upgraded_cluster,
     "ansible": run_the_role,
     "ansible_go": migrate_by_role,
-    "ansible_newest": upgrade_early_release_by_role,
+    "ansible_newest": upgrade_release_by_role,
     "rollout": roll_out,
     "secure_plaintext": secure_plaintext,
     "secure_own_ca": secure_own_ca,

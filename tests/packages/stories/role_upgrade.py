@@ -1,9 +1,10 @@
-"""On the newest Ansible, the role takes over a cluster of real programs of an early release, and upgrades it."""
+"""On the newest Ansible, the role takes over a cluster of real programs of the last release, and upgrades it."""
 
 import os
+import shutil
 
 from hosts import LAYERS, WORK, eventually
-from lab import Lab, chapter, is_as_before, state_of
+from lab import BUILT, Lab, Machine, chapter, is_as_before, state_of
 from role import (
     ALL,
     INVENTORY,
@@ -11,11 +12,16 @@ from role import (
     changes,
     changes_in_turn,
     enrol_by_role,
+    fails_with,
     serve_repositories,
     stop_and_correct_by_role,
     write_inventory,
 )
-from trust import install_earlier
+
+
+def install_earlier(host: Machine) -> None:
+    shutil.copy(next(BUILT.glob("earlier/*.deb")), host.path("/etcd.deb"))
+    host.run("dpkg --install /etcd.deb && rm /etcd.deb")
 
 
 @chapter
@@ -27,6 +33,18 @@ def form_by_hand(lab: Lab) -> None:
         host.run(f"etcd cert join {token} --now")
     lab.make_client(db1)
     eventually(db1.has_voters, 3)
+
+
+@chapter
+def refuse_older_release(lab: Lab) -> None:
+    """One host's program reports an older number, and no host gets even the repository."""
+    released = "/usr/bin/released-etcd"
+    lab[2].run(f"mv /usr/bin/etcd {released}")
+    lab[2].run(f"LC_ALL=C sed 's/1[.]0[.]2/1.0.1/g' {released} >/usr/bin/etcd && chmod 755 /usr/bin/etcd")
+    fails_with(lab, "to 1.0.2 first")
+    lab[2].run(f"mv {released} /usr/bin/etcd")
+    for host in lab.three():
+        host.finds_nothing("/etc/apt -name 'etcd*'")
 
 
 @chapter
@@ -44,7 +62,7 @@ def upgrade_real_programs(lab: Lab) -> None:
     changes(lab, "")
 
 
-def upgrade_early_release_by_role(lab: Lab) -> None:
+def upgrade_release_by_role(lab: Lab) -> None:
     lab.layers, lab.install = [LAYERS / "guest", LAYERS / "python-apt"], install_earlier
     serve_repositories()
     write_inventory(WORK / "no-tokens", ALL)
@@ -52,6 +70,7 @@ def upgrade_early_release_by_role(lab: Lab) -> None:
     INVENTORY.write_text(INVENTORY.read_text().replace(" ansible_python_interpreter=/opt/python", ""))
     form_by_hand(lab)
     lab.write_to(*lab.three())
+    refuse_older_release(lab)
     upgrade_real_programs(lab)
     stop_and_correct_by_role(lab)
     lab.ends_well(*lab.three())

@@ -1,18 +1,16 @@
 """What belongs to the cluster: each story acts on one host and checks on the others."""
 
-import os
 import re
 import shutil
 import subprocess
 import traceback
 from collections.abc import Callable, Iterable
-from pathlib import Path
 
 from disasters import SAFE, backups_of, join_new_host, new_host_with, recover_on, save_trust_of
 from holders import HOLDERS, Holder, copy_disk, new_client, revoke_behind_proxies
-from hosts import LAYERS, SOURCE, WORK, Failure, eventually, power_off, power_on, require
-from lab import BUILT, CLIENT, OUTSIDE, PROGRAMS, Lab, Machine, chapter, copy
-from life import ROOT_KEY, has_shared_name, one_node_with_data, replace_db1
+from hosts import SOURCE, WORK, Failure, eventually, power_off, power_on, require
+from lab import CLIENT, OUTSIDE, Lab, Machine, chapter, copy
+from life import ROOT_KEY, has_shared_name, one_node_with_data
 from setups import token_in
 
 APP, EARLY, JOB, PREVIOUS_JOB = Holder("app"), Holder("early"), Holder("job"), Holder("job", "previous")
@@ -50,7 +48,7 @@ def start_over(lab: Lab, *files: str) -> Machine:
 
 @chapter
 def form_used_cluster(lab: Lab) -> None:
-    """With commands that 0.15.1 has too. db1 and db3 can issue, and db2 cannot."""
+    """db1 and db3 can issue, and db2 cannot."""
     for folder in (SAFE, HOLDERS):
         shutil.rmtree(folder, ignore_errors=True)
         folder.mkdir()
@@ -81,32 +79,6 @@ def form_used_cluster(lab: Lab) -> None:
     save_backup_of(db3)
     save_trust_of(db3)
     lab.is_whole(db1, db2, db3)
-
-
-def install_earlier(host: Machine) -> None:
-    shutil.copy(next(BUILT.glob("earlier/*.deb")), host.path("/etcd.deb"))
-    host.run("dpkg --install /etcd.deb && rm /etcd.deb")
-
-
-@chapter
-def upgrade_after(lab: Lab, form: Callable[[Lab], None]) -> None:
-    """Old and new members take each other's revocations meanwhile."""
-    current = lab.layers, lab.install
-    lab.layers, lab.install, lab.compares_outputs = [LAYERS / "guest"], install_earlier, False
-    OUTSIDE.use_programs(Path(os.environ["ETCD_EARLIER_DIR"]).resolve())
-    form(lab)
-    OUTSIDE.use_programs(PROGRAMS)
-    (lab.layers, lab.install), lab.compares_outputs = current, True
-    for number in (3, 2, 1):
-        host = lab[number]
-        host.run(f"etcd --version | grep -F {os.environ['EARLIER_VERSION']}")
-        shutil.copy(next(BUILT.glob("first/*.deb")), host.path("/root/etcd.deb"))
-        host.run("echo '#edited' >>/etc/etcd/etcd.conf")
-        host.run("apt-get install --yes ./etcd.deb </dev/null && rm etcd.deb && grep edited /etc/etcd/etcd.conf")
-        lab.is_whole(*lab.three())
-        holder = new_client(f"meanwhile{number}", lab[1])
-        lab[1 if number == 2 else 3].run(f"etcd cert revoke {holder.name}")
-        holder.is_shut_out(*lab.three())
 
 
 def watch_until_deleted(lab: Lab) -> None:
@@ -320,8 +292,8 @@ def total_loss(lab: Lab) -> None:
 
 
 @chapter
-def earlier_steps(lab: Lab) -> None:
-    """With the files that were saved when the cluster was formed, and so before any upgrade."""
+def recovery_in_steps(lab: Lab) -> None:
+    """With the files that were saved when the cluster was formed."""
     db1 = start_over(lab, "backup.db", "client-ca.crt", "client.crl")
     db1.run("etcd cert recover root.key --trust client-ca.crt,client.crl")
     db1.run("etcd cert init --name db1 --address 10.0.0.5")
@@ -331,27 +303,6 @@ def earlier_steps(lab: Lab) -> None:
     APP.is_served(db1, db2)
     EARLY.has_ended(db1, db2)
     on_disk(2).has_ended(db1, db2)
-
-
-def form_with_successor(lab: Lab) -> None:
-    form_used_cluster(lab)
-    # Certificates of that release name no machine, so an issuer knows only the machines that have polled it.
-    eventually(lab[3].run, "find /etc/etcd -path '*/ca/reports/*.json' | wc -l | grep -x 3")
-    lab[1].crash()
-    replace_db1(*lab.booted(1), lab[3])
-    on_disk(1).is_served(lab[2])
-
-
-@chapter
-def retire_earlier_predecessor(lab: Lab) -> None:
-    """The earlier release has recorded both machines under one name."""
-    upgrade_after(lab, form_with_successor)
-    db1, db2, db3 = lab.three()
-    eventually(db3.fails, "etcdctl doctor", "etcd leave db1")
-    db3.run("etcd leave db1 2>&1 | grep 'newer member'")
-    on_disk(1).has_ended(db1, db2)
-    db1.run("etcd cert renew --force && etcdctl user list")
-    lab.ends_well(db1, db2, db3)
 
 
 def play_stories(lab: Lab, stories: Iterable[Callable[[Lab], None]]) -> list[str]:
@@ -380,17 +331,10 @@ def play_stories(lab: Lab, stories: Iterable[Callable[[Lab], None]]) -> list[str
     return failed
 
 
-STORIES = (revocations, retirements, successors, policy, total_loss, earlier_steps)
+STORIES = (revocations, retirements, successors, policy, total_loss, recovery_in_steps)
 
 
 def trust_new_cluster(lab: Lab) -> None:
     form_used_cluster(lab)
     failed = play_stories(lab, STORIES)
     require(not failed, f"on the new cluster: {failed}")
-
-
-def trust_upgraded_cluster(lab: Lab) -> None:
-    upgrade_after(lab, form_used_cluster)
-    failed = play_stories(lab, STORIES)
-    retire_earlier_predecessor(lab)
-    require(not failed, f"on the upgraded cluster: {failed}")

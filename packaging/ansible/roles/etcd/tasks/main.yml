@@ -4,6 +4,22 @@
     gather_subset: ["!all", "!min", pkg_mgr]
   when: ansible_facts.pkg_mgr is undefined
 
+- name: See which etcd is installed
+  ansible.builtin.command: etcd --version
+  register: _etcd_installed
+  check_mode: false
+  changed_when: _etcd_is_go and ansible_check_mode
+  failed_when: false
+
+- name: Check that the installed release can be upgraded
+  any_errors_fatal: true
+  ansible.builtin.assert:
+    that: _etcd_releases | select('version', '1.0.2', '<') | list | length == 0
+    fail_msg: This host has a release before 1.0.2. Upgrade every host to 1.0.2 first, with the role of that release.
+    quiet: true
+  vars:
+    _etcd_releases: "{{ _etcd_installed.stdout | default('') | regex_findall('etcd in Rust ([0-9.]+)') }}"
+
 - name: Add the repository
   ansible.builtin.include_tasks: repository.yml
   when: etcd_repository | length > 0
@@ -18,13 +34,6 @@
   retries: 12
   changed_when: false
   when: _etcd_has_apt
-
-- name: See which etcd is installed
-  ansible.builtin.command: etcd --version
-  register: _etcd_installed
-  check_mode: false
-  changed_when: _etcd_is_go and ansible_check_mode
-  failed_when: false
 
 - name: Migrate from the Go etcd
   ansible.builtin.include_tasks: migrate.yml

@@ -36,7 +36,7 @@
   vars:
     _etcd_wanted_name: "{{ etcd_name }}"
     _etcd_flags: [--now]
-  when: not _etcd_is_migrated and (_etcd_can_join or not _etcd_is_running)
+  when: not _etcd_is_migrated
 
 - name: Make the host a member
   ansible.builtin.include_tasks: enrol.yml

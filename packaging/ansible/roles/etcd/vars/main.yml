@@ -10,8 +10,6 @@ _etcd_old_unit_test: >-
   cd /etc/systemd/system && test -f etcd.service && ! grep -q ETCD_MEMBER_FILE etcd.service && test ! -e /etc/etcd/pki/member.json
 _etcd_is_migrated: "{{ _etcd_old_unit.rc == 0 }}"
 _etcd_show_urls: etcd config show | awk '$1 == "advertise-client-urls" { print $2 }'
-# Releases before 0.18.0 lack `etcd join --if-needed`.
-_etcd_can_join: "{{ _etcd_program.stdout | regex_findall('etcd in Rust ([0-9.]+)') | first is version('0.18.0', '>=') }}"
 # It exists from the start of a member's update until the checks after that update have passed.
 _etcd_update_note: /etc/etcd/unchecked-update.json
 _etcd_critical: >-
