@@ -3,7 +3,6 @@
 import http.server
 import json
 import pathlib
-import re
 import subprocess
 import tempfile
 import threading
@@ -25,8 +24,14 @@ def helm(*words, values=None):
     return ended.stdout
 
 
+def released_file(path):
+    """The text of a file in the release from which the tests upgrade."""
+    script = '. .ci/releases.sh && git show "$release_commit:$0"'
+    return subprocess.check_output(["bash", "-c", script, path], cwd=SOURCE, text=True)
+
+
 def parse(text):
-    """The objects of a manifest by "Kind/name", without a Job's hash. Python's library cannot parse YAML."""
+    """The objects of a manifest by "Kind/name". Python's library cannot parse YAML."""
     with tempfile.TemporaryDirectory() as folder:
         chart = pathlib.Path(folder)
         (chart / "templates").mkdir()
@@ -34,7 +39,7 @@ def parse(text):
         (chart / "templates/all.yaml").write_text("{{ range .Values.all }}\n---\n{{ fromYaml . | toJson }}{{ end }}")
         lines = helm("template", chart, values={"all": text.split("\n---\n")}).splitlines()
     objects = [json.loads(line) for line in lines if line.startswith('{"')]
-    return {re.sub(r"-[0-9a-f]{8}$", "", f"{one['kind']}/{one['metadata']['name']}"): one for one in objects}
+    return {f"{one['kind']}/{one['metadata']['name']}": one for one in objects}
 
 
 def template(values, release="etcd", namespace="prod", flags=(), chart=CHART):

@@ -1,4 +1,4 @@
-"""The chart beside other charts, below a parent, over its earlier releases, and with the usual values."""
+"""The chart beside other charts, below a parent, over its last release, and with the usual values."""
 
 import json
 import pathlib
@@ -41,35 +41,48 @@ class Surroundings(unittest.TestCase):
         selectors = [one for one in within(objects) if one.get(NAME) == "etcd" or "etcd" in one.get("values", [])]
         self.assertEqual({one.get("etcd-rs/cluster") for one in selectors}, {"etcd"})
 
-    def test_earlier_releases_upgrade_also_with_their_own_defaults(self):
-        """The chart of 0.6.0 differs from that of 0.7.0 only in its version."""
-
+    def test_the_release_upgrades_also_with_reused_defaults(self):
         def fixed(members):
             fields = "selector", "serviceName", "podManagementPolicy", "volumeClaimTemplates"
             urls = {name: value for name, value in env(members).items() if name.endswith(("_URLS", "_DIR", "_FILE"))}
             return [members["spec"][field] for field in fields], urls
 
         old, reused = self.folder / "packaging/helm/etcd", shutil.copytree(CHART, self.folder / "reused")
-        for version, sources in ("0.7.0", SOURCES[:2]), ("0.11.0", SOURCES[2:]):
-            self.bash(f'. .ci/releases.sh && git archive "${{commit_of[{version}]}}" packaging | tar -x -C "$0"')
+        self.bash('. .ci/releases.sh && git archive "$release_commit" packaging | tar -x -C "$0"')
+        for tls, other in zip(SOURCES, SOURCES[::-1], strict=True):
+            values = {"tls": tls, "auth": {"enabled": tls["source"] != "none"}, "archive": {"claim": "a"}}
+            before = parse(template(values, chart=old))["StatefulSet/etcd"]
+            after = template(values)
+            self.assertEqual(fixed(parse(after)["StatefulSet/etcd"]), fixed(before))
             shutil.copy(old / "values.yaml", reused)
-            for tls, other in zip(sources, sources[::-1], strict=True):
-                values = {"tls": tls, "auth": {"enabled": tls["source"] != "none"}, "archive": {"claim": "a"}}
-                before = parse(template(values, chart=old))["StatefulSet/etcd"]
-                after = template(values, chart=reused)
-                self.assertEqual(after, template(values).replace('  type: "ClusterIP"\n', ""))
-                self.assertEqual(fixed(parse(after)["StatefulSet/etcd"]), fixed(before))
-                with self.assertRaisesRegex(Refused, f"tls.source cannot change from {tls['source']}"):
-                    render_in_cluster({MEMBERS: before}, {"tls": other}, "--is-upgrade")
-        objects = render_in_cluster({MEMBERS: before}, {"tls": tls, "global": {"storageClass": "a"}}, "--is-upgrade")
+            self.assertEqual(template(values, chart=reused), after)
+            shutil.copy(SOURCE / "tests/released/kubernetes/values.yaml", reused)
+            self.assertEqual(template(values, chart=reused), after.replace('  type: "ClusterIP"\n', ""))
+            with self.assertRaisesRegex(Refused, f"tls.source cannot change from {tls['source']}"):
+                render_in_cluster({MEMBERS: before}, {"tls": other}, "--is-upgrade")
+        values = {"tls": tls, "global": {"storageClass": "a"}, "preUpgradeJob": {"enabled": False}}
+        objects = render_in_cluster({MEMBERS: before}, values, "--is-upgrade")
         self.assertEqual(fixed(objects["StatefulSet/etcd"]), fixed(before))
-        self.assertIn("pre-upgrade", objects["Job/etcd-label"]["metadata"]["annotations"]["helm.sh/hook"])
 
-    def test_the_label_job_may_read_some_ordinals_beyond_all_pods(self):
-        for before, after, count in (3, 3, 16), (3, 20, 24), (20, 3, 24):
-            members = {MEMBERS: render({"replicas": before})["StatefulSet/etcd"]}
-            role = render_in_cluster(members, {"replicas": after}, "--is-upgrade")["Role/etcd-label"]
-            self.assertEqual(role["rules"][0]["resourceNames"], [f"etcd-{one}" for one in range(count)])
+    def test_an_upgrade_from_before_1_0_2_is_refused(self):
+        members = render({})["StatefulSet/etcd"]
+
+        def upgrade(image, chart):
+            container(members)["image"] = image
+            members["metadata"]["labels"]["app.kubernetes.io/version"] = chart
+            return render_in_cluster({MEMBERS: members}, {}, "--is-upgrade")
+
+        def is_refused(image, chart):
+            with self.subTest(image), self.assertRaisesRegex(Refused, "image of 1.0.2 first"):
+                upgrade(image, chart)
+
+        is_refused("r.test:5000/etcd:3.7.5_0.25.0", "3.7.5_1.0.2")
+        is_refused("etcd:own", "3.7.5_1.0.1")
+        for image, chart in ("etcd:3.7.5_1.0.10", "3.7.5_0.25.0"), ("etcd:build_0.1.0", "3.7.5_1.0.2"):
+            self.assertIn("StatefulSet/etcd", upgrade(image, chart))
+        # The Services would select none of these pods.
+        del members["spec"]["template"]["metadata"]["labels"]["etcd-rs/cluster"]
+        is_refused("etcd:3.7.5_1.0.2", "")
 
     def test_root_gets_its_password_before_certificates_are_given_up(self):
         def upgrade(before):

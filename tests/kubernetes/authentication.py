@@ -1,4 +1,4 @@
-"""The phases in which authentication and used restore IDs must outlast failed hooks, upgrades and rollbacks."""
+"""The phases in which authentication and used restore IDs must outlast skipped hooks and upgrades."""
 
 import shutil
 
@@ -69,9 +69,9 @@ def never_open(cluster):
     check(cluster.containers() == before, "a change of a role has restarted a pod")
 
 
-def from_0_18(cluster):
-    """That release had a Job for authentication, and remembered only the last restore."""
-    script = '. .ci/releases.sh && git archive "${commit_of[0.18.0]}" packaging | tar -x -C "$0"'
+def from_earlier(cluster):
+    """The chart and the programs of the last release have made users, and have restored twice."""
+    script = '. .ci/releases.sh && git archive "$release_commit" packaging | tar -x -C "$0"'
     run("bash", "-c", script, cluster.folder, folder=SOURCE)
     old = cluster.folder / "packaging/helm/etcd"
     create_passwords(cluster)
@@ -83,16 +83,21 @@ def from_0_18(cluster):
     cluster.helm("--no-hooks", values=NO_RESTORE, chart=old)
     cluster.start_writer(cluster.context_of("etcd-client"))
     cluster.settle()
-    before = cluster.client().call("auth/status")["authRevision"], cluster.record()["history"]
+
+    def state():
+        return cluster.secret("etcd-pki"), cluster.record()["history"], cluster.etcdctl("user", "list")
+
+    before, members = state(), {one["ID"] for one in cluster.members()}
     cluster.writer.take_pause()
     cluster.helm()
     cluster.settle()
     pause, end = cluster.writer.take_pause()
-    print(f"the upgrade from 0.18.0 paused writes for {pause:.2f} s, until {end}", flush=True)
+    print(f"the upgrade paused writes for {pause:.2f} s, until {end}", flush=True)
+    check({one["ID"] for one in cluster.members()} == members, "a member was replaced")
+    roles = cluster.etcdctl("user", "get", "shop").split("Roles:")[1].split()
+    check(roles == ["app", "etcd:chart"], f"the declared user has the roles {roles}")
     replace_volume(cluster, "etcd-0")
-    cluster.roll_back(2)
-    cluster.await_restore("one")
+    restore(cluster, "one")
     cluster.settle()
-    after = cluster.client().call("auth/status")["authRevision"], cluster.record()["history"]
-    check(after == before, f"the auth revision and the history have changed from {before} to {after}")
+    check(state() == before, "the CAs, the history or the users have changed")
     check(pause < 1, "the upgrade has paused writes for a second or more")

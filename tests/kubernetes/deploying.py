@@ -1,14 +1,13 @@
-"""The phases in which tools replace, prune, apply and upgrade the chart, and those of its rarer values."""
+"""The phases in which tools replace, prune and apply the chart, and those of its rarer values."""
 
 import json
 import os
 import shutil
 import ssl
-import subprocess
 
 from chart import PODS, install_chart, is_refused
 from client import Client, encode
-from cluster import CHART, SOURCE, check, eventually, is_ready, new_folder, run
+from cluster import CHART, check, eventually, is_ready, new_folder, run
 
 STATE = ["configmap/etcd-cluster", "secret/etcd-pki", "secret/etcd-client"]
 CLAIM = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
@@ -54,32 +53,6 @@ def replace_and_prune(cluster):
     cluster.helm()
     is_rebuilt(3)
     eventually("doctor is content", lambda: '"status":"ok"' in cluster.doctor())
-
-
-def from_earlier(cluster):
-    """Pods of both releases run side by side, and the clients' Service is never without one."""
-    script = '. .ci/releases.sh && git archive "${commit_of[0.7.0]}" packaging | tar -x -C "$0"'
-    run("bash", "-c", script, cluster.folder, folder=SOURCE)
-    auth = {"auth": {"enabled": True, "users": {"shop": []}}}
-    cluster.helm("--wait", "--no-hooks", values=auth, chart=cluster.folder / "packaging/helm/etcd")
-    cluster.start_writer(cluster.context_of("etcd-client"))
-    cluster.settle()
-    before = cluster.secret("etcd-pki"), {one["ID"] for one in cluster.members()}
-    watch = ["kubectl", "-n", cluster.namespace, "get", "endpoints/etcd-client", "--watch"]
-    watch += ['--output=jsonpath={.subsets[*].addresses[*].ip}{"\\n"}']
-    with subprocess.Popen(watch, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as watcher:
-        try:
-            cluster.helm()
-            cluster.settle()
-            run("helm", "rollback", "etcd", "--no-hooks", "--namespace", cluster.namespace)
-            cluster.settle()
-            cluster.helm("--reset-values", values=auth)
-            cluster.settle()
-        finally:
-            watcher.terminate()
-        addresses = watcher.stdout.read().splitlines()
-    check(len(addresses) > 9 and all(addresses), f"the Service had the addresses {addresses}")
-    check((cluster.secret("etcd-pki"), {one["ID"] for one in cluster.members()}) == before, "CAs or members are new")
 
 
 def applied(cluster):

@@ -11,7 +11,7 @@ from client import Client, tls_context
 from cluster import SOURCE, check, eventually, is_ready, run
 from documented import commands_of
 
-CURRENT, RELEASED = SOURCE / "packaging/kubernetes", SOURCE / "tests/released/kubernetes"
+CURRENT = SOURCE / "packaging/kubernetes"
 
 
 def plain(cluster):
@@ -33,44 +33,18 @@ def plain_any_size(cluster):
         cluster.settle(replicas)
 
 
-def apply_released(cluster, file):
-    """Without its anti-affinity, which one node cannot meet."""
-    text = re.sub(r"(?m)^      affinity:\n(        .*\n)+", "", (RELEASED / file).read_text())
-    cluster.kubectl("apply", "--filename=-", text=text)
-    cluster.await_pods()
-
-
-def apply_over_released(cluster, file):
-    before = cluster.members()
-    cluster.kubectl("apply", "--filename", CURRENT / file)
-    cluster.settle()
-    check([one["ID"] for one in cluster.members()] == [one["ID"] for one in before], "a member was replaced")
-    check_exec(cluster)
-
-
-def released(cluster):
-    """The writer keeps the certificate that it had before."""
+def own_root(cluster):
+    """The writer's certificate is issued outside Kubernetes, and it trusts only the root."""
     run(CURRENT / "make-pki", "pki", cluster.namespace, folder=cluster.folder)
     authority = cluster.folder / "pki-authority"
     run("etcd", "cert", "issue", "client", "app", "--pki-dir", authority)
-    create = ["create", "secret", "generic", "etcd-pki", "--from-file=pki"]
-    cluster.kubectl(*create)
-    apply_released(cluster, "etcd.yaml")
-    cluster.start_writer(tls_context(*[authority / file for file in ("ca.crt", "clients/app.crt", "clients/app.key")]))
     keys = [f"--from-file=pki-authority/ca/{name}-ca.key" for name in ("client", "peer")]
-    cluster.kubectl(
-        "replace", "--filename=-", text=cluster.kubectl(*create, *keys, "--dry-run=client", "--output=yaml")
-    )
-    apply_over_released(cluster, "etcd.yaml")
+    cluster.kubectl("create", "secret", "generic", "etcd-pki", "--from-file=pki", *keys)
+    cluster.kubectl("apply", "--filename", CURRENT / "etcd.yaml")
+    cluster.await_pods()
+    cluster.start_writer(tls_context(*[authority / file for file in ("ca.crt", "clients/app.crt", "clients/app.key")]))
+    check_exec(cluster)
     replace_volume(cluster, "etcd-0")
-
-
-def released_any_size(cluster):
-    apply_released(cluster, "any-size.yaml")
-    cluster.start_writer(None)
-    apply_over_released(cluster, "any-size.yaml")
-    cluster.kubectl("delete", "deployment,service", "etcd-discovery")
-    replace_volume(cluster, "etcd-1")
 
 
 def static_pod(cluster):

@@ -99,10 +99,6 @@ podSecurityContext:
 
 clusterDomain: cluster.local
 
-# When you upgrade from a chart older than 0.12.0, this Job labels the existing pods so that the Services select them.
-preUpgradeJob:
-  enabled: true
-
 tls:
   # Where certificates come from. You cannot change the source after installation.
   #   builtin      the members issue and renew the certificates

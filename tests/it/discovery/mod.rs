@@ -2,13 +2,13 @@
 
 mod forming;
 mod keys;
-mod kubernetes;
 mod members;
 pub(crate) mod name_server;
 mod proxied;
 mod proxy;
 mod refusals;
 mod stats;
+mod template;
 mod tutorial;
 
 /// Shell functions for hosts on one network.

@@ -1,8 +1,14 @@
-{{/* `helm upgrade --reuse-values` brings the defaults of the old chart, so a value that 0.6.0 lacked may be missing. */}}
+{{/* `helm upgrade --reuse-values` carries the defaults of the chart that was first installed through every upgrade. So any
+     value that tests/released/kubernetes/values.yaml lacks may be missing. */}}
 
 {{- define "etcd.name" -}}
 {{- $chart := .Values.nameOverride | default "etcd" }}
 {{- .Values.fullnameOverride | default (ternary .Release.Name (print .Release.Name "-" $chart) (contains $chart .Release.Name)) }}
+{{- end }}
+
+{{/* Takes an image or its tag. Not empty if that names a release before 1.0.2. */}}
+{{- define "etcd.isTooOld" -}}
+{{ regexFind "(^|:)3[.][0-9]+[.][0-9]+_(0[.]|1[.]0[.][01]([^0-9]|$))" . }}
 {{- end }}
 
 {{- define "etcd.isBitnami" -}}

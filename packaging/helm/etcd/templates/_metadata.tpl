@@ -21,22 +21,3 @@ metadata:
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
 {{- end }}
-
-{{/* Takes a dict with `root`, `app`, `hook` and `pod`. To `kubectl apply` a hook is an ordinary Job, whose pod cannot change and
-     which runs once. So its name follows the pod, and it is deleted soon after its end. */}}
-{{- define "etcd.hookJob" -}}
-{{- $metadata := include "etcd.metadata" (pick . "root" "app") }}
-{{- $hook := dict "helm.sh/hook" .hook "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
-{{- $name := print .app "-" (print $metadata .pod | sha256sum | trunc 8) -}}
-apiVersion: batch/v1
-kind: Job
-{{ include "etcd.metadata" (merge (dict "name" $name "annotations" $hook) .) }}
-spec:
-  backoffLimit: 10
-  ttlSecondsAfterFinished: 60
-  activeDeadlineSeconds: 3600
-  template: {{- $metadata | nindent 4 }}
-    spec:
-      restartPolicy: OnFailure
-      {{- .pod | nindent 6 }}
-{{- end }}

@@ -52,8 +52,8 @@
 {{- end }}
 {{- end }}
 
-{{- if and .Values.auth.enabled (regexMatch "_0[.]([0-9]|1[0-8])[.]" .Values.image.tag) }}
-{{- fail "image.tag names a release before 0.19.0, whose members cannot apply auth.enabled: unset image.tag, or use the chart of that release" }}
+{{- if include "etcd.isTooOld" .Values.image.tag }}
+{{- fail "image.tag names a release before 1.0.2, which this chart cannot run: unset image.tag, or use the chart of that release" }}
 {{- end }}
 
 {{- with .Values.auth }}

@@ -6,6 +6,7 @@
 {{- fail (printf "the StatefulSet %s is still being deleted: wait until it is gone, and try again" $name) }}
 {{- end }}
 {{- $before := (lookup "v1" "ConfigMap" .Release.Namespace (print $name "-fixed")).data | default dict }}
+{{- /* If that ConfigMap is missing, the StatefulSet's settings stand in for it. */}}
 {{- if and $members (not $before) }}
 {{- $env := toJson (first $members.spec.template.spec.containers).env }}
 {{- if not (contains "ETCD_STATEFULSET" $env) }}
@@ -17,6 +18,14 @@
 {{- end }}
 {{- $peers := ternary "plaintext" (ternary "unverified" "verified" (contains "PEER_AUTO_TLS" $env)) (contains "http://0.0.0.0:2380" $env) }}
 {{- $before = dict "tls.source" $source "tls.peers" $peers "layout" (ternary "default" "bitnami" (eq $members.spec.serviceName $name)) }}
+{{- end }}
+{{- with $members }}
+{{- /* If the image has a tag of the operator's own, the version of its chart counts. */}}
+{{- $image := (first .spec.template.spec.containers).image }}
+{{- $release := regexFind ":3[.][0-9]+[.][0-9]+_.*" $image | default (dig "metadata" "labels" "app.kubernetes.io/version" "" .) }}
+{{- if or (include "etcd.isTooOld" $release) (not (hasKey .spec.template.metadata.labels "etcd-rs/cluster")) }}
+{{- fail (printf "the StatefulSet %s is of a release before 1.0.2: upgrade to the chart and the image of 1.0.2 first, and wait until all pods run it; CHANGELOG.md says how" $name) }}
+{{- end }}
 {{- end }}
 {{- range list "layout" "tls.source" "tls.peers" }}
 {{- if and $before (ne (get $before .) (get $fixed .)) }}

@@ -77,7 +77,7 @@ spec:
         - name: etcd
           {{- include "etcd.container" . | nindent 10 }}
           {{- if .Values.auth.enabled }}
-          # An older image refuses this flag. It would ignore a variable, and serve without authentication.
+          # An image that does not know this flag refuses it. It would ignore a variable, and serve without authentication.
           args: [--statefulset-auth-config-map={{ $name }}-auth]
           {{- end }}
           ports:
@@ -142,7 +142,7 @@ spec:
         {{- end }}
       spec:
         accessModes: [ReadWriteOnce]
-        {{- /* Charts before 0.12.0 ignored the global class, and that of a StatefulSet cannot change. */}}
+        {{- /* The class of a StatefulSet cannot change, so one that was created without the global class stays without. */}}
         {{- $class := (.Values.global).storageClass | default (.Values.global).defaultStorageClass }}
         {{- range lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "volumeClaimTemplates" list }}
         {{- $class = and (hasKey .spec "storageClassName") $class }}
