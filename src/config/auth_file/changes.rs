@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::{AuthFile, MARK, ROOT, keys};
+use super::{APPLY_MARK, AuthFile, CHART_MARK, ROOT, keys};
 use etcd_proto::authpb::Permission;
 
 impl AuthFile {
-    /// Whether a user with the roles `held` was named by an earlier file, and is left out of this one.
-    pub fn drops(&self, user: &str, held: &[String]) -> bool {
-        user != ROOT && !self.users.contains_key(user) && held.iter().any(|role| role == MARK)
+    /// Whether a user with the roles `held` is managed under this mark, and is left out of the file.
+    pub fn drops(&self, user: &str, held: &[String], mark: &str) -> bool {
+        user != ROOT && !self.users.contains_key(user) && held.iter().any(|role| role == mark)
     }
 }
 
@@ -37,7 +37,8 @@ impl<'a> PermissionChanges<'a> {
     }
 }
 
-/// The changes that give a user exactly the wanted roles and [`MARK`].
+/// The changes that give a user exactly the wanted roles and one mark. The other mark is revoked,
+/// so only the source that has last declared a user can delete it.
 pub struct RoleChanges<'a> {
     /// The mark comes first, so that an interrupted run leaves no unmarked user with permissions.
     pub grants: Vec<&'a str>,
@@ -45,16 +46,17 @@ pub struct RoleChanges<'a> {
 }
 
 impl<'a> RoleChanges<'a> {
-    pub fn between(held: &'a [String], wanted: &'a BTreeSet<String>) -> Self {
-        let all = [MARK].into_iter().chain(wanted.iter().map(String::as_str));
+    pub fn between(held: &'a [String], wanted: &'a BTreeSet<String>, mark: &'a str) -> Self {
+        let all = [mark].into_iter().chain(wanted.iter().map(String::as_str));
         let missing = all.filter(|role| !held.iter().any(|it| it == role));
-        let surplus = held.iter().filter(|role| *role != MARK && !wanted.contains(*role));
+        let surplus = held.iter().filter(|role| *role != mark && !wanted.contains(*role));
         Self { grants: missing.collect(), revocations: surplus.map(String::as_str).collect() }
     }
 
-    /// Whether the changes go beyond the mark, which permits nothing.
+    /// Whether the changes go beyond the marks, which permit nothing.
     pub fn affect_access(&self) -> bool {
-        self.grants.iter().chain(&self.revocations).any(|role| *role != MARK)
+        let mut roles = self.grants.iter().chain(&self.revocations);
+        roles.any(|role| ![APPLY_MARK, CHART_MARK].contains(role))
     }
 }
 
@@ -68,12 +70,15 @@ mod tests {
     }
 
     #[test]
-    fn only_a_marked_user_other_than_root_is_dropped() {
+    fn only_a_user_with_the_own_mark_other_than_root_is_dropped() {
         let file = parse("users: {kept: []}").unwrap();
-        let marked = names(&[MARK]);
-        assert!(file.drops("gone", &marked));
-        assert!(!file.drops("kept", &marked) && !file.drops(ROOT, &marked));
-        assert!(!file.drops("by-hand", &names(&["app"])));
+        for (own, other) in [(APPLY_MARK, CHART_MARK), (CHART_MARK, APPLY_MARK)] {
+            let marked = names(&[own]);
+            assert!(file.drops("gone", &marked, own));
+            assert!(!file.drops("kept", &marked, own) && !file.drops(ROOT, &marked, own));
+            assert!(!file.drops("by-hand", &names(&["app"]), own));
+            assert!(!file.drops("foreign", &names(&[other]), own));
+        }
     }
 
     #[test]
@@ -93,17 +98,18 @@ mod tests {
     }
 
     #[test]
-    fn the_mark_is_granted_first_and_never_revoked() {
+    fn the_own_mark_is_granted_first_and_replaces_the_other() {
         let wanted = BTreeSet::from_iter(names(&["a", "b"]));
         for (held, grants, revocations, affect_access) in [
-            (&[][..], &[MARK, "a", "b"][..], &[][..], true),
-            (&["a", "b"], &[MARK], &[], false),
-            (&["a", "b", MARK], &[], &[], false),
-            (&["a", "b", MARK, ROOT], &[], &[ROOT], true),
-            (&["b", "c", MARK], &["a"], &["c"], true),
+            (&[][..], &[APPLY_MARK, "a", "b"][..], &[][..], true),
+            (&["a", "b"], &[APPLY_MARK], &[], false),
+            (&["a", "b", APPLY_MARK], &[], &[], false),
+            (&["a", "b", CHART_MARK], &[APPLY_MARK], &[CHART_MARK], false),
+            (&["a", "b", APPLY_MARK, ROOT], &[], &[ROOT], true),
+            (&["b", "c", APPLY_MARK], &["a"], &["c"], true),
         ] {
             let held = names(held);
-            let changes = RoleChanges::between(&held, &wanted);
+            let changes = RoleChanges::between(&held, &wanted, APPLY_MARK);
             assert_eq!(changes.grants, grants, "{held:?}");
             assert_eq!(changes.revocations, revocations, "{held:?}");
             assert_eq!(changes.affect_access(), affect_access, "{held:?}");

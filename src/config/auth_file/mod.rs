@@ -14,8 +14,10 @@ use etcd_proto::authpb::permission::Type;
 pub use changes::{PermissionChanges, RoleChanges};
 
 const ROOT: &str = "root";
-/// The role that marks the users which a file has named. It has no permissions.
-pub const MARK: &str = "etcd:applied";
+/// The role that marks the users which `etcdctl auth apply` manages. It has no permissions.
+pub const APPLY_MARK: &str = "etcd:applied";
+/// The same for the users that the Helm chart declares, so that neither deletes those of the other.
+pub const CHART_MARK: &str = "etcd:chart";
 
 #[derive(Default, PartialEq)]
 pub struct AuthFile {
@@ -36,7 +38,7 @@ pub fn parse(text: &str) -> Result<AuthFile, YamlError> {
     let users = users.ok_or_else(|| at(1, "`users` is missing; write `users: {}` for none"))?;
     let mut file = AuthFile { warnings: yaml::typos::find(text), ..AuthFile::default() };
     for (name, line, node) in roles.map(entries).transpose()?.unwrap_or_default() {
-        if [ROOT, MARK].contains(&name.as_str()) {
+        if [ROOT, APPLY_MARK, CHART_MARK].contains(&name.as_str()) {
             return Err(at(*line, format!("the role {name} is built in; remove it from `roles`")));
         }
         file.roles.insert(name.clone(), permissions(node, &lines, &mut file.warnings)?);
@@ -179,6 +181,7 @@ mod tests {
             ("users:\n  a: []\n  a: []".to_owned(), ":3: "),
             ("users:\n  root: []".to_owned(), ":2: the user root cannot be managed"),
             ("users: {}\nroles: {root: []}".to_owned(), ":2: the role root is built in"),
+            ("users: {}\nroles: {'etcd:chart': []}".to_owned(), "etcd:chart is built in"),
             (role("{prefix: a}"), ":3: `access` must be"),
             (role("{prefix: null, access: read}"), ":3: expected a string"),
             (role("{key: '', access: read}"), ":3: a permission needs either"),

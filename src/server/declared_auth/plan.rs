@@ -1,9 +1,9 @@
-//! The changes that make users and roles match a file, with the result of `etcdctl auth apply`.
-//! A member needs no login, so it needs none of that command's care for its caller.
+//! The changes that make users and roles match a file, as `etcdctl auth apply` does under its own
+//! mark. A member needs no login, so it needs none of that command's care for its caller.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use etcd_config::auth_file::{AuthFile, MARK, PermissionChanges, RoleChanges};
+use etcd_config::auth_file::{AuthFile, CHART_MARK, PermissionChanges, RoleChanges};
 use etcd_proto::authpb::Permission;
 use etcd_proto::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest,
@@ -26,12 +26,12 @@ pub(super) fn changes(auth: &Auth, file: &AuthFile, passwords: &NewPasswords) ->
     let mut plan = Plan { auth, changes: Vec::new() };
     // Later, these users would briefly get what the file adds to their roles.
     for name in auth.users() {
-        if auth.user(name).is_some_and(|user| file.drops(name, &user.roles)) {
+        if auth.user(name).is_some_and(|user| file.drops(name, &user.roles, CHART_MARK)) {
             plan.delete_user(name);
         }
     }
     plan.add_role(ROOT);
-    plan.set_role(MARK, &[]);
+    plan.set_role(CHART_MARK, &[]);
     for (role, permissions) in &file.roles {
         plan.set_role(role, permissions);
     }
@@ -136,7 +136,7 @@ impl<'a> Plan<'a> {
     }
 
     fn set_roles(&mut self, name: &str, held: &[String], wanted: &BTreeSet<String>) {
-        let changes = RoleChanges::between(held, wanted);
+        let changes = RoleChanges::between(held, wanted, CHART_MARK);
         for role in changes.grants {
             self.grant_role(name, role);
         }

@@ -75,15 +75,28 @@ async fn a_pod_serves_nobody_before_the_declared_users_hold_and_follows_their_ch
         assert_eq!(auth_revision(&set).await, revision);
     }
 
+    // `auth apply` adds a user, and leaves the declared one alone.
+    let file = set.dir.path().join("users.yaml");
+    std::fs::write(&file, "users: {applied: []}").unwrap();
+    set.ensure(0, &["auth", "apply", file.to_str().unwrap()]).await;
+    assert!(may_put(&set, "a/").await);
+    // The members of 1.0.2 mark a declared user as that command does.
+    set.ensure(0, &["user", "grant-role", "app", "etcd:applied"]).await;
+    set.ensure(0, &["user", "revoke-role", "app", "etcd:chart"]).await;
+
     declare(&set, "b/", "app: [writer]");
     set.api.patch(LOGINS, &[("app", Some("second"))]);
     set.api.state().pruned.clear();
     until("the new password", async || logs_in(&set, "app", "second").await.then_some(())).await;
     assert!(may_put(&set, "b/").await);
     assert!(!may_put(&set, "a/").await);
+    let is_adopted =
+        || set.exec(0, &["user", "get", "app"]).stdout.ends_with(b": etcd:chart writer\n");
+    until("the chart's mark alone", async || is_adopted().then_some(())).await;
 
     declare(&set, "b/", "");
     until("the user's deletion", async || (!may_put(&set, "b/").await).then_some(())).await;
+    set.ensure(0, &["user", "get", "applied"]).await;
     set.ensure(0, &["auth", "disable"]).await;
     until("authentication", async || (!may_put(&set, "b/").await).then_some(())).await;
 }

@@ -20,7 +20,7 @@ use etcd_base::types::go_formats::io_error;
 use etcd_command::Command;
 use etcd_command::failure::{ExitKind, Failure};
 use etcd_command::guard::{ACCEPT_LOSS, Consent, DRY_RUN, Decision, YES};
-use etcd_config::auth_file::{self, AuthFile, MARK, RoleChanges};
+use etcd_config::auth_file::{self, APPLY_MARK, AuthFile, RoleChanges};
 use etcd_proto::authpb::Permission;
 use etcd_proto::etcdserverpb::{AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest};
 
@@ -66,7 +66,7 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let plan = task.plan(&session).await?;
     let mut noted = BTreeSet::new();
     for Need { user, client, .. } in task.kept() {
-        if task.before.holds(user, MARK) && noted.insert(user) {
+        if task.before.holds(user, APPLY_MARK) && noted.insert(user) {
             eprintln!(
                 "note: the user {user} is not listed in the applied file, but is kept \
                  because {client} logs in as that user"
@@ -89,7 +89,7 @@ async fn apply(session: &Session, task: &Task) -> Result<(), Failure> {
         delete_user(session, user).await?;
     }
     let named = wanted.roles.iter().map(|(role, all)| (role.as_str(), all.as_slice()));
-    for (role, permissions) in named.chain([(MARK, [].as_slice())]) {
+    for (role, permissions) in named.chain([(APPLY_MARK, [].as_slice())]) {
         if !before.roles.contains(role) {
             add_role(session, role).await?;
         }
@@ -191,7 +191,7 @@ pub(super) async fn set_roles(
     held: &[String],
     wanted: &BTreeSet<String>,
 ) -> Result<(), Failure> {
-    let changes = RoleChanges::between(held, wanted);
+    let changes = RoleChanges::between(held, wanted, APPLY_MARK);
     for role in changes.grants {
         grant_role(session, user, role).await?;
     }

@@ -9,7 +9,7 @@ use super::passwords::Passwords;
 use crate::session::Session;
 use etcd_command::failure::{ExitKind, Failure};
 use etcd_command::guard::{Harm, Plan};
-use etcd_config::auth_file::{AuthFile, RoleChanges};
+use etcd_config::auth_file::{APPLY_MARK, AuthFile, RoleChanges};
 
 pub(super) struct Task {
     pub(super) before: Accounts,
@@ -32,7 +32,7 @@ impl Task {
 
     pub(super) fn deleted(&self) -> impl Iterator<Item = &str> {
         self.before.users.keys().map(String::as_str).filter(|user| {
-            self.wanted.drops(user, self.before.roles_of(user))
+            self.wanted.drops(user, self.before.roles_of(user), APPLY_MARK)
                 && self.kept().all(|need| need.user != *user)
         })
     }
@@ -95,9 +95,10 @@ impl Task {
     fn list_user_changes(&self, plan: &mut Plan) {
         for (user, wanted) in &self.wanted.users {
             let roles = Vec::from_iter(wanted.iter().map(String::as_str)).join(", ");
+            let changes = RoleChanges::between(self.before.roles_of(user), wanted, APPLY_MARK);
             if !self.before.users.contains_key(user) {
                 plan.change(format!("add the user {user} with the roles [{roles}]"));
-            } else if RoleChanges::between(self.before.roles_of(user), wanted).affect_access() {
+            } else if changes.affect_access() {
                 plan.change(format!("set the roles of the user {user} to [{roles}]"));
             }
         }
