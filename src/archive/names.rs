@@ -9,13 +9,16 @@ use time::format_description::BorrowedFormatItem;
 use time::macros::format_description;
 use time::{OffsetDateTime, PrimitiveDateTime};
 
+use crate::ArchiveError;
+use etcd_base::types::version::too_old;
+
 /// The object that names the archive's format version.
 pub const FORMAT: &str = "format";
-/// The object that holds the [`Heartbeat`] in a directory, and that of an agent before 0.19.0.
+/// The object that holds the [`Heartbeat`] in a directory.
 pub const HEARTBEAT: &str = "active.json";
 /// The object that holds the archive's [settings](super::settings).
 pub const SETTINGS: &str = "settings.json";
-/// The object that asks the active agent for a snapshot.
+/// The object that asks the active agent for a snapshot, in a directory.
 pub const REQUEST: &str = "snapshot-request";
 /// The folders of the numbered objects that replace [`HEARTBEAT`] and [`REQUEST`] in a bucket.
 pub(crate) const HEARTBEAT_SERIES: &str = "heartbeats";
@@ -316,7 +319,7 @@ pub struct Heartbeat {
     pub attachments: u64,
     /// When the cluster last had exactly those attachments.
     pub attachments_time: Time,
-    /// When the agent's takeover timeout ends, by its clock; `None` from an agent before 0.19.0.
+    /// When the agent's takeover timeout ends, by its clock. Old archives lack it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires: Option<Time>,
     /// In `HEARTBEAT_SERIES` only: the digest that [`HEARTBEAT`] had. If that object has changed
@@ -326,13 +329,18 @@ pub struct Heartbeat {
 }
 
 impl Heartbeat {
-    /// Whether an agent of format 1 wrote it, which leaves out the fields from `seen` on.
-    pub(crate) fn is_of_format_1(&self) -> bool {
-        self.seen == 0
+    /// Fails if its agent is too old to work with.
+    pub(crate) fn check_release(&self) -> Result<(), ArchiveError> {
+        if self.expires.is_some() {
+            return Ok(());
+        }
+        Err(ArchiveError::Mismatch(too_old(&format!("the active agent {:?}", self.agent))))
     }
 
     pub(crate) fn restorable_until(&self) -> Time {
-        if self.is_of_format_1() { self.time } else { self.restorable }
+        // Format 1 leaves out the fields from `seen` on.
+        let is_of_format_1 = self.seen == 0;
+        if is_of_format_1 { self.time } else { self.restorable }
     }
 }
 

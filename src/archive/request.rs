@@ -17,68 +17,38 @@ const HEARTBEATS: u64 = 3;
 /// Do not reword: other releases match this text in the stored heartbeat.
 const UNDELETED: &str = "the snapshot is saved, but the store does not delete the request";
 
-/// Where a request is stored.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Slot {
-    /// The object [`REQUEST`], which is all that releases before 0.19.0 know.
-    Single,
-    Series,
-}
-
-impl Slot {
-    fn for_agent(store: &Store, heartbeat: &Heartbeat) -> Self {
-        if store.is_bucket() && heartbeat.supersedes.is_some() {
-            Self::Series
-        } else {
-            Self::Single
-        }
-    }
-
-    /// The ID of the request that waits here.
-    async fn read(self, store: &Store) -> Result<Option<String>, ArchiveError> {
-        Ok(match self {
-            Self::Single => {
-                store.get(REQUEST).await?.map(|id| String::from_utf8_lossy(&id).into_owned())
-            }
-            Self::Series if store.is_bucket() => {
-                let read = store.requests.read::<Option<String>>(store).await;
-                catalog::unless_damaged(read, &mut Vec::new())?.flatten()
-            }
-            Self::Series => None,
-        })
-    }
-
-    async fn write(self, store: &Store, id: Option<&str>) -> Result<(), ArchiveError> {
-        match (self, id) {
-            (Self::Single, Some(id)) => store.put_as_owner(REQUEST, format!("{id}\n").into()).await,
-            (Self::Single, None) => store.delete(&[REQUEST.to_owned()]).await,
-            (Self::Series, _) => store.requests.write(store, &id).await,
-        }
-    }
-}
-
 #[derive(PartialEq, Eq)]
 pub(super) struct Request {
-    slot: Slot,
     id: String,
 }
 
 impl Request {
-    pub(super) async fn all(store: &Store) -> Result<Vec<Self>, ArchiveError> {
-        let mut all = Vec::new();
-        for slot in [Slot::Series, Slot::Single] {
-            all.extend(slot.read(store).await?.map(|id| Self { slot, id }));
-        }
-        Ok(all)
+    /// The request that waits: in a directory it is the object [`REQUEST`], and in a bucket a series.
+    pub(super) async fn read(store: &Store) -> Result<Option<Self>, ArchiveError> {
+        let id = if store.is_bucket() {
+            let read = store.requests.read::<Option<String>>(store).await;
+            catalog::unless_damaged(read, &mut Vec::new())?.flatten()
+        } else {
+            store.get(REQUEST).await?.map(|id| String::from_utf8_lossy(&id).into_owned())
+        };
+        Ok(id.map(|id| Self { id }))
     }
 
     /// Deletes a request that was served. Through the heartbeat a failure ends the wait of
     /// [`snapshot`] too.
     pub(super) async fn delete(&self, store: &Store) -> Result<(), ArchiveError> {
-        self.slot.write(store, None).await.map_err(|error| {
+        write(store, None).await.map_err(|error| {
             let id: String = self.id.trim().escape_debug().take(16).collect();
             ArchiveError::Unrestorable(format!("{UNDELETED} {id}: {error}"))
         })
+    }
+}
+
+async fn write(store: &Store, id: Option<&str>) -> Result<(), ArchiveError> {
+    match id {
+        _ if store.is_bucket() => store.requests.write(store, &id).await,
+        Some(id) => store.put_as_owner(REQUEST, format!("{id}\n").into()).await,
+        None => store.delete(&[REQUEST.to_owned()]).await,
     }
 }
 
@@ -92,17 +62,10 @@ pub async fn snapshot(
     let first = running(store).await?;
     let before = snapshots(store).await?;
     let id = format!("{:016x}", fastrand::u64(..));
-    let mut slot = Slot::for_agent(store, &first);
-    slot.write(store, Some(&id)).await?;
+    write(store, Some(&id)).await?;
     let mut last = (first.count, Instant::now());
-    while slot.read(store).await?.is_some() {
-        let heartbeat = running(store).await?;
-        // An agent of an earlier release may take over meanwhile.
-        if slot == Slot::Series && Slot::for_agent(store, &heartbeat) == Slot::Single {
-            slot = Slot::Single;
-            slot.write(store, Some(&id)).await?;
-        }
-        let Heartbeat { agent, count, snapshot_failure, .. } = heartbeat;
+    while Request::read(store).await?.is_some() {
+        let Heartbeat { agent, count, snapshot_failure, .. } = running(store).await?;
         if count != last.0 {
             last = (count, Instant::now());
         } else if last.1.elapsed() >= timeout {
@@ -130,11 +93,7 @@ async fn running(store: &Store) -> Result<Heartbeat, ArchiveError> {
         None => Err(failure(
             "no agent is running; start `etcdctl archive run`, or save a file with `etcdctl snapshot save`",
         )),
-        Some(heartbeat) if heartbeat.is_of_format_1() => Err(failure(&format!(
-            "the agent {:?} is too old to take snapshots on request; upgrade the agent",
-            heartbeat.agent
-        ))),
-        Some(heartbeat) => Ok(heartbeat),
+        Some(heartbeat) => heartbeat.check_release().map(|()| heartbeat),
     }
 }
 
@@ -148,4 +107,22 @@ async fn snapshots(store: &Store) -> Result<Vec<(TimelineId, SnapshotName)>, Arc
 
 fn failure(why: &str) -> ArchiveError {
     ArchiveError::Unrestorable(format!("no snapshot was taken: {why}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use etcd_base::types::version::too_old;
+
+    #[tokio::test]
+    async fn an_agent_whose_heartbeat_has_no_expiry_is_too_old_for_a_request() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(dir.path().to_str().unwrap()).unwrap();
+        store.create().await.unwrap();
+        let old = Heartbeat { agent: "old".to_owned(), seen: 1, ..Heartbeat::default() };
+        store.put_heartbeat(&old).await.unwrap();
+        let refusal = snapshot(&store, Duration::ZERO).await.unwrap_err();
+        assert_eq!(refusal.to_string(), too_old("the active agent \"old\""));
+        assert!(refusal.is_refusal() && Request::read(&store).await.unwrap().is_none());
+    }
 }

@@ -76,11 +76,6 @@ impl<'a> Election<'a> {
         Ok(())
     }
 
-    /// Only earlier releases need the placeholder, and its name may have no version left.
-    async fn try_placeholder(&self) {
-        let _ = self.agent.store.put_placeholder(self.last.cluster).await;
-    }
-
     /// Stands by until no other agent is active, and this one can reach the cluster.
     pub(super) async fn win(&mut self) {
         let monitor = &self.agent.monitor;
@@ -144,7 +139,6 @@ impl<'a> Election<'a> {
         self.agent.admitted().await?.check_cluster(header)?;
         self.agent.monitor.reset();
         self.write(None, false).await?;
-        self.try_placeholder().await;
         sleep(CLAIM_PAUSE).await;
         Ok(self.read().await?.is_some_and(|read| read.process == self.process))
     }
@@ -182,8 +176,6 @@ impl<'a> Election<'a> {
         {
             return Ok(());
         }
-        self.write(Some(uploads), true).await?;
-        self.try_placeholder().await;
-        Ok(())
+        self.write(Some(uploads), true).await
     }
 }

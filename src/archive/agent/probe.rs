@@ -46,7 +46,7 @@ impl Probe {
         .await
     }
 
-    /// The member's attachments as JSON; `None` from a Go etcd, an earlier release or a proxy.
+    /// The member's attachments as JSON; `None` from a Go etcd or a proxy.
     pub(super) async fn attachments(&mut self) -> Result<Option<String>, SnapshotError> {
         if !self.has_streams {
             return Ok(None);

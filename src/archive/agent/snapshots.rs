@@ -47,8 +47,8 @@ const HASH_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct Snapshots<'a> {
     pub(super) timeline: &'a Timeline<'a>,
     pub(super) metadata: &'a Metadata<'a>,
-    /// The requests that the newest snapshot has served. The store may have failed to delete them.
-    pub(super) served: Mutex<Vec<Request>>,
+    /// The request that the newest snapshot has served. The store may have failed to delete it.
+    pub(super) served: Mutex<Option<Request>>,
 }
 
 impl Snapshots<'_> {
@@ -102,19 +102,21 @@ impl Snapshots<'_> {
         }
     }
 
-    /// Whether the store has a request that no snapshot has served. Deletes those that were served.
+    /// Whether the store has a request that no snapshot has served. Deletes one that was served.
     async fn is_requested(&self) -> bool {
         let Agent { store, monitor, .. } = self.timeline.agent;
         // A store that fails is reported by the heartbeats.
-        let Ok(found) = Request::all(store).await else { return false };
-        let mut deleted = Ok(());
-        for request in found {
-            if !self.served.lock().contains(&request) {
+        let Ok(found) = Request::read(store).await else { return false };
+        let deleted = match found {
+            None => Ok(()),
+            Some(request) if self.served.lock().as_ref() == Some(&request) => {
+                request.delete(store).await
+            }
+            Some(_) => {
                 monitor.succeeded(Operation::Snapshot);
                 return true;
             }
-            deleted = deleted.and(request.delete(store).await);
-        }
+        };
         monitor.note(Operation::Snapshot, deleted);
         false
     }
@@ -218,7 +220,7 @@ impl Snapshots<'_> {
         // While the store or the cluster is unreachable, a snapshot would only be wasted work.
         self.wait_until_stored().await;
         // A request that cannot be read does not hold up the snapshots that are due.
-        let requests = Request::all(&agent.store).await.unwrap_or_default();
+        let request = Request::read(&agent.store).await.unwrap_or_default();
         let (cluster, _) = agent.connect().await?;
         let file = scratch_file(&agent.settings.scratch_dir)?;
         let time = self.download(&cluster, &file).await?;
@@ -264,13 +266,12 @@ impl Snapshots<'_> {
                  in the archive"
         ));
         // A request that came during the snapshot may be for later changes.
-        for request in Request::all(&agent.store).await.unwrap_or_default() {
-            if requests.contains(&request) {
-                // The wait for the next request repeats a deletion that fails, and reports it.
-                let _ = request.delete(&agent.store).await;
-            }
+        let waiting = Request::read(&agent.store).await.unwrap_or_default();
+        if let Some(served) = waiting.filter(|waiting| request.as_ref() == Some(waiting)) {
+            // The wait for the next request repeats a deletion that fails, and reports it.
+            let _ = served.delete(&agent.store).await;
         }
-        *self.served.lock() = requests;
+        *self.served.lock() = request;
         let _ = timeout(HASH_TIMEOUT, self.metadata.hashed(round)).await;
         Ok((Position { revision, time }, size))
     }

@@ -72,6 +72,14 @@ impl<'a> Standby<'a> {
             self.is_ahead = false;
             self.compared = None;
         }
+        if let Err(error) = active.check_release() {
+            // The heartbeat of an agent that is gone is only waited out.
+            let is_running = previous.process == active.process && previous.count != active.count;
+            if is_running {
+                monitor.failed(Operation::Standby, error);
+            }
+            return;
+        }
         let why = if active.cluster != header.cluster_id {
             Some(format!(
                 "the archived cluster's ID is {:x}, not {:x}",
@@ -101,7 +109,7 @@ impl<'a> Standby<'a> {
     /// Whether this cluster has a revision that the active agent should have seen by now.
     fn is_ahead(&mut self, header: &ResponseHeader, active: &Heartbeat) -> bool {
         if let Some((_, revision)) = self.expected.take_if(|(count, _)| active.count >= *count) {
-            self.is_ahead = active.seen < revision && !active.is_of_format_1();
+            self.is_ahead = active.seen < revision;
         }
         let count = active.count.saturating_add(HEARTBEATS_TO_CATCH_UP);
         self.expected.get_or_insert((count, header.revision));

@@ -55,7 +55,7 @@ pub async fn newest(
     })
 }
 
-/// An agent or a member of an earlier release continues the data, but not the attachments.
+/// The data may continue without the attachments, as from a Go etcd or a proxy.
 fn warning(name: &AttachmentsName, heartbeat: &Heartbeat) -> Option<String> {
     let is_named = heartbeat.attachments == name.sequence;
     let compared = if is_named { heartbeat.attachments_time } else { name.time };

@@ -76,7 +76,7 @@ fn a_version_that_may_have_a_successor_comes_with_a_warning() {
         ("compared just now", 2, 95_000, 100_000, false),
         ("written after the heartbeat", 1, 0, 0, false),
         ("a member that does not tell", 2, 5000, 100_000, true),
-        ("an agent of an earlier release", 0, 0, 100_000, true),
+        ("a heartbeat without attachments", 0, 0, 100_000, true),
         ("a deleted successor", 3, 1000, 1000, true),
     ] {
         let heartbeat = Heartbeat {

@@ -1,7 +1,7 @@
 //! Where the heartbeat is: in a directory it is `active.json`, and in a bucket a series.
 //!
-//! Agents before 0.19.0 know only `active.json`. They cannot see a newer agent in a bucket, so they
-//! take over from it, and it stands by for as long as they write.
+//! A bucket may still have an `active.json`, and a directory may be a copy of a bucket, so both are
+//! read everywhere. An agent that writes a bucket's `active.json` is thus seen as the active one.
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
@@ -13,8 +13,7 @@ use crate::names::{HEARTBEAT, Heartbeat};
 impl Store {
     /// The last heartbeat of the active agent; `None` if there never was one.
     pub async fn heartbeat(&self) -> Result<Option<Heartbeat>, ArchiveError> {
-        // A directory may be a copy of a bucket. The series is read first, so that an `active.json`
-        // which it does not supersede is a later one.
+        // The series is read first, so that an `active.json` which it does not supersede is a later one.
         let numbered = match self.heartbeats.read::<Heartbeat>(self).await {
             read @ (Ok(_) | Err(ArchiveError::Damaged { .. })) => read,
             Err(error) => return Err(error),
@@ -35,20 +34,9 @@ impl Store {
         heartbeat.supersedes = Some(xxh3_64(&self.get(HEARTBEAT).await?.unwrap_or_default()));
         self.heartbeats.write(self, &heartbeat).await
     }
-
-    /// Replaces a bucket's `active.json`, unless that is done. Earlier releases would otherwise take
-    /// the timeline that it names for the current one, for ever.
-    pub(crate) async fn put_placeholder(&self, cluster: u64) -> Result<(), ArchiveError> {
-        let json = encode(&placeholder(cluster));
-        if self.is_bucket() && self.get(HEARTBEAT).await?.as_ref() != Some(&json) {
-            self.put(HEARTBEAT, json).await?;
-        }
-        Ok(())
-    }
 }
 
-/// To earlier releases this is a running agent of format 2 that has no timeline yet. They then
-/// continue the newest timeline, and may request snapshots. Its values are part of the format.
+/// An `active.json` that only points to the series. Its values are part of the format.
 fn placeholder(cluster: u64) -> Heartbeat {
     Heartbeat { agent: "0.19.0 or later".to_owned(), cluster, seen: 1, ..Heartbeat::default() }
 }

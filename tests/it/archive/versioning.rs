@@ -109,7 +109,7 @@ async fn refused_writes_make_an_agent_unhealthy_and_refused_deletions_do_not() {
     agent.wait_metric("failures_total{operation=\"prune\"}", |failures| failures > 0.0);
     agent.wait_metric("healthy", |healthy| healthy == 1.0);
     agent.terminate();
-    assert_eq!(minio.versions().iter().filter(|name| *name == "active.json").count(), 1);
+    assert!(minio.versions().iter().all(|name| name != "active.json"));
     assert_unbroken(&archive, &cluster, 1).await;
 }
 
