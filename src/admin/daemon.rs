@@ -100,7 +100,7 @@ static COMMANDS: &[&Command] = &[
     &command("help", "Lists the commands, or shows the help of a command"),
     &Command {
         hidden: true,
-        ..command("label-pods", "Adds the cluster label to pods of an old Helm chart")
+        ..command("label-pods", "Lets the Job of the Helm chart 1.0.2 succeed")
     },
     &Command {
         flags: preflight::FLAGS,

@@ -1,37 +1,15 @@
-//! `etcd label-pods`, which a Job of the chart runs before an upgrade.
+//! `etcd label-pods`, which a Job in the chart and the manifests of 1.0.2 runs.
 //!
-//! The Services select by `etcd-rs/cluster`, because the pods of other charts can have the same
-//! `app.kubernetes.io/name`. A Helm template cannot see the running pods without `lookup`.
+//! Those can be given a newer image, and a failed Job would stop a deployment or a rollback. Their
+//! pods get the label `etcd-rs/cluster` from their template, so the Job has no work.
 
-use std::ffi::OsString;
-
-use etcd_command::runtime::block_on;
 use etcd_config::Exit;
-use etcd_kubernetes::label_pods;
 
-const USAGE: &str = "\
-Usage:
-  etcd label-pods STATEFULSET
-
-Gives the pods of a StatefulSet the label etcd-rs/cluster, which charts before 0.12.0 did not set.
-It runs in a pod of the same namespace, with that pod's service account.
+const NOTICE: &str = "\
+etcd label-pods changes nothing, because the pods get their labels from their StatefulSet.
+To remove the Job that runs it, upgrade the chart or the manifests.
 ";
 
-/// `args` are the words after `label-pods`.
-pub fn run(args: &[OsString]) -> Exit {
-    let words: Vec<_> = args.iter().map(|word| word.to_string_lossy()).collect();
-    let result = match words.as_slice() {
-        [.., help] if help == "-h" || help == "--help" => Ok(USAGE.to_owned()),
-        [name] if !name.starts_with('-') => label(name).map_err(|error| (1, error + "\n")),
-        _ => Err((2, USAGE.to_owned())),
-    };
-    match result {
-        Ok(stdout) => Exit { code: 0, stdout, stderr: String::new() },
-        Err((code, stderr)) => Exit { code, stdout: String::new(), stderr },
-    }
-}
-
-fn label(statefulset: &str) -> Result<String, String> {
-    let count = block_on(label_pods(statefulset))??;
-    Ok(format!("labelled {count} pods of {statefulset}\n"))
+pub fn run() -> Exit {
+    Exit { code: 0, stdout: NOTICE.to_owned(), stderr: String::new() }
 }

@@ -47,8 +47,8 @@ fn run() -> ExitCode {
         Some((first, rest)) if first == "preflight" => {
             return print_exit(&etcd_admin::preflight::run(rest, environment()));
         }
-        Some((first, rest)) if first == "label-pods" => {
-            return print_exit(&etcd_admin::label_pods::run(rest));
+        Some((first, _)) if first == "label-pods" => {
+            return print_exit(&etcd_admin::label_pods::run());
         }
         Some((first, rest)) if first == "reload" => {
             return print_exit(&etcd_admin::reload::run(rest, environment()));

@@ -159,20 +159,6 @@ impl Api {
         Ok(claim.pointer("/status/phase").is_some_and(|phase| phase == "Bound"))
     }
 
-    /// Null if the pod does not exist.
-    pub(crate) async fn pod(&self, name: &str) -> Result<Value, String> {
-        let path = format!("/api/v1/namespaces/{}/pods/{name}", self.namespace);
-        self.call_or_default(&path, None, &[StatusCode::NOT_FOUND]).await
-    }
-
-    /// Sets a label of a pod, and returns whether that exists.
-    pub(crate) async fn label(&self, pod: &str, key: &str, value: &str) -> Result<bool, String> {
-        let path = format!("/api/v1/namespaces/{}/pods/{pod}", self.namespace);
-        let patch = json!({ "metadata": { "labels": { key: value } } }).to_string();
-        let pod: Value = self.call_or_default(&path, Some(patch), &[StatusCode::NOT_FOUND]).await?;
-        Ok(!pod.is_null())
-    }
-
     async fn call<T: DeserializeOwned + Default>(
         &self,
         path: &str,

@@ -25,7 +25,7 @@ struct Stored {
     /// With encryption at rest: the ID of the master key, and the wrapped key of `entries`.
     key: Option<(String, String)>,
     entries: String,
-    /// Milliseconds since 1970. Release 0.12.0 writes neither this nor `replicas`.
+    /// Milliseconds since 1970. A copy without it is as old as its file.
     time: Option<u64>,
     #[serde(default)]
     replicas: u32,

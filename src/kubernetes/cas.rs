@@ -21,7 +21,7 @@ use etcd_pki::certs::{Ca, CertError, CertificateInfo, Key, Validity};
 use etcd_storage::datadir::inspect;
 use etcd_storage::encryption::MasterKeys;
 
-/// The time that other pods get to refill the Secret; those of 0.12.0 first pause for two intervals.
+/// The time that other pods get to refill the Secret, with room for requests that time out.
 const REFILL_TIME: Duration = MAX_INTERVAL.saturating_mul(3);
 const CA_LIFE: Duration = Duration::from_secs(10 * 365 * 86_400);
 

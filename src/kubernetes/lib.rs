@@ -15,7 +15,6 @@ mod declared_auth;
 mod departure;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
-mod labels;
 mod prerequisites;
 mod reconcile;
 mod record;
@@ -41,7 +40,6 @@ use etcd_base::types::url::Url;
 use etcd_config::Config;
 use etcd_lifecycle::{Source, is_surplus};
 use etcd_storage::encryption::MasterKeys;
-pub use labels::label_pods;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The pause between requests while a pod waits for something.

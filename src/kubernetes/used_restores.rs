@@ -19,7 +19,7 @@ pub(crate) struct Recorded<'a> {
 /// Returns the IDs that the ConfigMap or the volume knows, and keeps them on the volume.
 pub(crate) fn remember(volume: &Path, pod: &str, recorded: Recorded<'_>) -> BTreeSet<String> {
     let all_file = volume.join(format!("{pod}.restores"));
-    // Releases before 0.19.0 know only this file.
+    // No pod writes this file, but on an old volume it can be the only record of the last restore.
     let last_file = volume.join(format!("{pod}.restored"));
     let [all, last] = [&all_file, &last_file].map(|path| fs::read_to_string(path).ok());
     let lists = [all.as_deref(), last.as_deref(), recorded.all, recorded.last];
@@ -29,17 +29,13 @@ pub(crate) fn remember(volume: &Path, pod: &str, recorded: Recorded<'_>) -> BTre
     used.extend(
         replaced_stores(volume).into_iter().filter(|id| Some(id.as_str()) != recorded.requested),
     );
-    for (path, old, new) in
-        [(&all_file, all, list(&used)), (&last_file, last, recorded.last.map(str::to_owned))]
-    {
-        if let Some(new) = new.filter(|new| Some(new) != old.as_ref()) {
-            write(path, &new);
-        }
+    if let Some(new) = list(&used).filter(|new| Some(new) != all.as_ref()) {
+        write(&all_file, &new);
     }
     used
 }
 
-/// The line that marks a listed ID as withdrawn. Releases before 0.25.0 take it for another ID.
+/// The line that marks a listed ID as withdrawn.
 pub(crate) fn withdrawal_of(id: &str) -> String {
     format!("{id}:withdrawn")
 }
@@ -83,7 +79,8 @@ pub(crate) fn list(used: &BTreeSet<String>) -> Option<String> {
     (!used.is_empty()).then(|| Vec::from_iter(used.iter().map(String::as_str)).join("\n"))
 }
 
-/// The IDs in the names `before-ID`, the only trace of earlier restores by releases before 0.19.0.
+/// The IDs in the names `before-ID`. On a volume without a list, they are the only trace of the
+/// restores before the last.
 fn replaced_stores(volume: &Path) -> Vec<String> {
     let entries = fs::read_dir(volume).into_iter().flatten().flatten();
     let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
@@ -114,14 +111,13 @@ mod tests {
     }
 
     #[test]
-    fn the_markers_are_read_and_written_as_released() {
+    fn the_list_is_read_and_written_as_released() {
         let dir = tempfile::tempdir().unwrap();
         assert!(known(dir.path(), Recorded::default()).is_empty());
         for id in ["friday", "monday"] {
             known(dir.path(), Recorded { last: Some(id), ..Recorded::default() });
         }
-        let read = |name: &str| fs::read_to_string(dir.path().join(name)).unwrap();
-        assert_eq!([read("etcd-0.restored"), read("etcd-0.restores")], [LAST, ALL]);
+        assert_eq!(fs::read_to_string(dir.path().join("etcd-0.restores")).unwrap(), ALL);
         assert_eq!(known(dir.path(), Recorded::default()), ["friday", "monday"]);
     }
 
@@ -140,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn the_restores_of_earlier_releases_count_and_one_in_progress_does_not() {
+    fn the_restores_on_a_volume_without_a_list_count_and_one_in_progress_does_not() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("etcd-0.restored"), LAST).unwrap();
         for name in ["before-friday", "before-today", "restore-withdrawn"] {

@@ -18,6 +18,11 @@ fn run(home: &Home, line: &str) -> CommandOutput {
 }
 
 #[test]
+fn the_job_of_the_released_chart_succeeds_with_this_image() {
+    assert!(Home::new().ok("etcd label-pods etcd").contains("upgrade the chart"));
+}
+
+#[test]
 fn the_help_fits_one_screen_and_explains_each_command() {
     let home = Home::new();
     let help = home.ok("etcd help");

@@ -39,7 +39,7 @@ async fn the_cas_come_back_from_a_volume_and_new_ones_need_a_request() {
     set.voters(1).await;
     assert!(set.api.data(CA_SECRET) == cas, "the CAs were replaced");
 
-    // As after a release before 0.12.0 was uninstalled.
+    // The volume has no copy of the CAs either.
     set.kill([0]);
     replace_objects(&set);
     fs::remove_file(&copy).unwrap();

@@ -87,7 +87,7 @@ async fn a_restore_replaces_the_history_once_and_works_at_the_first_installation
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn no_earlier_id_restores_again_although_the_first_volume_and_the_record_are_replaced() {
     let mut set = StatefulSet::declare(3);
-    // What 0.18.0 leaves of three restores.
+    // Three restores that no list records.
     for name in ["before-one", "before-two"] {
         std::fs::create_dir_all(set.kubelet.volume(0).join(name)).unwrap();
     }
