@@ -106,7 +106,8 @@ async fn a_cluster_that_restarts_empty_neither_replaces_nor_outlives_its_history
     assert_mentions(&archive.refuses_restore(&[]), &["--timeline", &timelines[0], &timelines[1]]);
     let restored = archive.restored_state(&["--timeline", &timelines[0]]).await;
     assert_eq!(restored.history, History::of(&client).await);
-    assert_mentions(&archive.succeeds(&["list"]), &[&format!("prune --timeline {}", timelines[0])]);
+    let advice = format!("prune --archive {} --timeline {}`", archive.location, timelines[0]);
+    assert_mentions(&archive.succeeds(&["list"]), &[&advice]);
 
     assert_mentions(&archive.fails(&["prune", "--timeline", &timelines[1]]), &["were not deleted"]);
     archive.succeeds(&["prune", "--timeline", &timelines[0]]);

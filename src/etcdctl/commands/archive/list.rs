@@ -15,6 +15,7 @@ use etcd_archive::names::{Heartbeat, Time};
 use etcd_archive::settings;
 use etcd_base::args::{Parsed, flags};
 use etcd_base::types::byte_size::byte_size as size;
+use etcd_base::types::shell::shell_word;
 use etcd_base::types::version::Level;
 use etcd_command::failure::Failure;
 use etcd_command::format::{Format, table};
@@ -52,10 +53,12 @@ async fn list(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fail
     catalog.damage.iter().for_each(|damage| eprintln!("warning: {damage}"));
     let settings = settings::Settings::read(&store).await;
     let settings = settings.inspect_err(|error| eprintln!("warning: {error}")).ok();
-    show(render(&Listed { catalog, settings }, level(values)).as_bytes())
+    let location = store.location().to_owned();
+    show(render(&Listed { location, catalog, settings }, level(values)).as_bytes())
 }
 
 struct Listed {
+    location: String,
     catalog: Catalog,
     settings: Option<settings::Settings>,
 }
@@ -109,7 +112,7 @@ fn agent(heartbeat: &Heartbeat) -> String {
 }
 
 /// The lines below the timelines.
-fn summary(Listed { catalog, settings }: &Listed) -> String {
+fn summary(Listed { location, catalog, settings }: &Listed) -> String {
     let mut out = String::new();
     for timeline in
         catalog.timelines.iter().filter(|it| it.end.as_ref().is_some_and(|end| end.abandoned))
@@ -117,7 +120,8 @@ fn summary(Listed { catalog, settings }: &Listed) -> String {
         out += &format!(
             "The cluster was restored or replaced after timeline {id} (an unbroken run of \
              archived changes). The timeline is kept until you run `etcdctl \
-             archive prune --timeline {id}`\n",
+             archive prune --archive {archive} --timeline {id}`\n",
+            archive = shell_word(location),
             id = timeline.id
         );
     }
@@ -156,7 +160,7 @@ fn table(catalog: &Catalog, level: Level) -> String {
     table::draw(level, &headers, &rows)
 }
 
-fn json(Listed { catalog, settings }: &Listed) -> Value {
+fn json(Listed { catalog, settings, .. }: &Listed) -> Value {
     let agent = catalog.heartbeat.as_ref().map(|heartbeat| {
         let Heartbeat { agent, released, timeline, revision, time, obstacle, .. } = heartbeat;
         let time = display(*time);
