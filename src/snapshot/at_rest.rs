@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use tokio::time::timeout;
-use tonic::{Code, Status};
+use tonic::{Code, Response, Status};
 
+use etcd_base::types::phrase::Phrase;
+use etcd_base::types::version::too_old;
 use etcd_net::client::Client;
 use etcd_proto::members::{EncryptionRequest, EncryptionResponse};
 
@@ -41,11 +43,20 @@ impl AtRest {
     }
 }
 
-/// Calls the member that `client` reaches. The Go etcd lacks the method, and gives an empty response.
+/// Calls the member that `client` reaches. The Go etcd lacks the service, and gives an empty response.
 pub async fn encryption(client: &Client) -> Result<EncryptionResponse, Status> {
-    match client.members().encryption(EncryptionRequest {}).await {
-        Err(status) if status.code() == Code::Unimplemented => Ok(EncryptionResponse::default()),
-        response => Ok(response?.into_inner()),
+    let response = client.members().encryption(EncryptionRequest {}).await;
+    response.map(Response::into_inner).or_else(empty_for_go_etcd)
+}
+
+fn empty_for_go_etcd(status: Status) -> Result<EncryptionResponse, Status> {
+    match status.code() {
+        // A member that has the service without this method may well encrypt.
+        Code::Unimplemented if Phrase::UnknownMethod.is_in(status.message()) => {
+            Err(Status::failed_precondition(too_old("the member")))
+        }
+        Code::Unimplemented => Ok(EncryptionResponse::default()),
+        _ => Err(status),
     }
 }
 
@@ -53,4 +64,18 @@ pub async fn encryption(client: &Client) -> Result<EncryptionResponse, Status> {
 pub async fn is_encrypted_at_rest(client: &Client) -> bool {
     let response = timeout(TIMEOUT, encryption(&client.once())).await;
     matches!(response, Ok(Ok(response)) if AtRest::of(&response) != AtRest::Plaintext)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_go_etcd_stores_plaintext_and_a_member_without_the_method_is_too_old() {
+        let respond = |message| empty_for_go_etcd(Status::unimplemented(message));
+        let go_etcd = respond("unknown service members.Members").unwrap();
+        assert_eq!(AtRest::of(&go_etcd), AtRest::Plaintext);
+        let refusal = respond("unknown method Encryption for service members.Members").unwrap_err();
+        assert_eq!(refusal.message(), too_old("the member"));
+    }
 }

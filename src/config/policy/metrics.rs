@@ -1,4 +1,4 @@
-//! Reads a policy from a member's `/metrics`, where older releases show a part of it too.
+//! Reads a policy from a member's `/metrics`.
 
 use super::{Item, Policy};
 use etcd_base::telemetry::metrics::Metrics;
@@ -18,9 +18,10 @@ impl Policy {
         let mut policy = Self::default().with_encryption(is_encrypted);
         let quota = if quota < NO_QUOTA { quota } else { -1.0 };
         policy.set(Item::Quota, &quota.to_string());
-        // Releases before 0.18.0 show only whether there is an audit log.
-        let audits = metrics.value("etcd_rs_audit_lines_total").is_some();
-        policy.set(Item::AuditOutput, if audits { Self::FILE } else { Self::UNSET });
+        let is_go_etcd = !metrics.0.iter().any(|sample| sample.name.starts_with("etcd_rs_"));
+        if is_go_etcd {
+            policy.set(Item::AuditOutput, Self::UNSET);
+        }
         for sample in metrics.0.iter().filter(|sample| SETTINGS.contains(&sample.name.as_str())) {
             if let Some(item) = Item::named(sample.label("setting")) {
                 policy.set(item, sample.label("value"));

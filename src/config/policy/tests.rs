@@ -46,14 +46,17 @@ fn during_a_rolling_change_the_protection_of_any_member_counts() {
 }
 
 #[test]
-fn an_older_member_shows_its_protections_and_a_proxy_shows_nothing() {
+fn metrics_show_a_members_settings_and_that_the_go_etcd_has_no_protections() {
     let page = "etcd_rs_audit_lines_total 0\n\
                 etcd_rs_encryption_at_rest{master_key_id=\"1f\"} 1\n\
                 etcd_rs_setting_info{setting=\"compact-near-quota\",value=\"true\"} 1\n\
                 etcd_server_quota_backend_bytes 8.589934592e+09\n";
-    let expected = json!({"audit-log-output": "file", "encryption-key": "set",
-        "compact-near-quota": "true", "quota-backend-bytes": "8589934592"});
+    let expected = json!({"encryption-key": "set", "compact-near-quota": "true",
+        "quota-backend-bytes": "8589934592"});
     assert_eq!(json!(Policy::of_metrics(page)), expected);
+    let expected = json!({"audit-log-output": "unset", "encryption-key": "unset",
+        "quota-backend-bytes": "1000"});
+    assert_eq!(json!(Policy::of_metrics("etcd_server_quota_backend_bytes 1000\n")), expected);
     assert_eq!(Policy::of_metrics("process_open_fds 9\n").is_encrypted(), None);
 }
 

@@ -29,8 +29,8 @@ pub(crate) static COMMAND: Command = Command {
     ..command("du", "[prefix] [flags]", "Shows space usage by prefix, and the largest keys")
 };
 
-const NOT_SERVED: &str = "this server cannot report its space by prefix: it is a Go etcd or an \
-    earlier release of etcd in Rust. Run `etcdctl snapshot save FILE`, then `etcdutl du FILE`";
+const NOT_SERVED: &str = "this server cannot report its space by prefix: it is a Go etcd. \
+    Run `etcdctl snapshot save FILE`, then `etcdutl du FILE`";
 
 async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failure> {
     let mut request = usage_flags::request(&parsed.values, optional_prefix(parsed, "du")?)?;

@@ -152,8 +152,8 @@ async fn call<T>(
     call: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<T, Failure> {
     if_served(session, call).await?.ok_or_else(|| {
-        let text = "this server does not support limits: it is a Go etcd, a proxy with \
-                    --namespace, or an earlier release of etcd in Rust";
+        let text = "this server does not support limits: it is a Go etcd, or a proxy with \
+                    --namespace";
         Failure::new(ExitKind::BadFeature, text)
     })
 }

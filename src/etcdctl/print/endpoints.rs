@@ -94,7 +94,7 @@ fn list_or_null(items: impl Iterator<Item = String>) -> String {
 }
 
 /// An endpoint's status as JSON. When emulating 3.5 it adds the storage version and a downgrade
-/// under way to the fields of etcdctl 3.5, because our earlier releases print them.
+/// under way to the fields of etcdctl 3.5, because scripts may rely on them.
 fn status_json(level: Level, one: &ServerStatus) -> String {
     let status = &one.status;
     let storage = &one.status.storage_version;

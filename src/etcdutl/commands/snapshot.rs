@@ -166,7 +166,7 @@ pub(super) static STATUS: Command = Command {
 
 /// etcd 3.5 counts the records of all buckets. etcd 3.7 counts the live keys, and adds the storage
 /// version, which is empty for a file of etcd 3.5. A version that the file has is printed at both
-/// levels, as by our earlier releases.
+/// levels.
 pub fn snapshot_status(parsed: &Parsed, level: Level) -> Result<(), Failure> {
     let path = argument(parsed, "snapshot status")?;
     let format = Format::parse(parsed.values.text(&WRITE_OUT))?;

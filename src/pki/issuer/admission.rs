@@ -8,6 +8,7 @@ use super::records::{Record, Role};
 use crate::certs::{CertificateInfo, Purpose, ServerNames, is_reserved};
 use etcd_base::types::shell::shell_word;
 use etcd_base::types::url::Url;
+use etcd_base::types::version::too_old;
 use etcd_proto::enrol::Applicant;
 use etcd_proto::etcdserverpb::Member;
 
@@ -17,6 +18,7 @@ const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 pub(super) struct Admission<'a> {
     pub(super) token: &'a Record,
+    /// `None` for a client.
     pub(super) applicant: Option<&'a Applicant>,
     /// The address from which the machine calls.
     pub(super) source: Option<IpAddr>,
@@ -51,6 +53,12 @@ fn is_host(host: &str) -> bool {
         || (!host.is_empty() && host.len() <= 253 && host.chars().all(letter))
 }
 
+/// Refuses a joining member that does not state all that it is checked by.
+pub(super) fn check_release(applicant: Option<&Applicant>) -> Result<(), String> {
+    let is_complete = applicant.is_some_and(|applicant| applicant.has_old_ways.is_some());
+    if is_complete { Ok(()) } else { Err(too_old("etcd on the joining machine")) }
+}
+
 impl Admission<'_> {
     fn namesakes(&self) -> impl Iterator<Item = &Member> {
         self.members
@@ -61,8 +69,7 @@ impl Admission<'_> {
     /// Refuses a member without the old ways. It would lock out the old clients, could not talk to the
     /// members that still present their old certificates, and would keep the transition from ending.
     pub(super) fn check_transition(&self) -> Result<(), String> {
-        let takes_part =
-            |it: &Applicant| !it.registers && it.has_old_ways.unwrap_or(it.member_id != 0);
+        let takes_part = |applicant: &Applicant| !applicant.registers && applicant.has_old_ways();
         if self.applicant.is_none_or(takes_part) {
             return Ok(());
         }
@@ -100,7 +107,7 @@ impl Admission<'_> {
     fn owner(&self, host: &str) -> Option<&Member> {
         let address = host.parse::<IpAddr>().ok();
         let is_near = self.source.is_some_and(|source| source.is_loopback());
-        let is_advertised = self.applicant.map_or(is_near, |own| {
+        let is_advertised = self.applicant.is_some_and(|own| {
             covers(&hosts_of(&own.peer_urls), host) || covers(&hosts_of(&own.client_urls), host)
         });
         let is_granted = LOOPBACK.contains(&host)
@@ -213,6 +220,15 @@ mod tests {
     }
 
     #[test]
+    fn an_applicant_that_leaves_out_a_required_field_is_too_old() {
+        let applicant = |has_old_ways| Applicant { has_old_ways, ..Applicant::default() };
+        assert_eq!(check_release(Some(&applicant(Some(false)))), Ok(()));
+        for old in [None, Some(&applicant(None))] {
+            assert_eq!(check_release(old), Err(too_old("etcd on the joining machine")));
+        }
+    }
+
+    #[test]
     fn a_transition_admits_only_members_with_the_old_ways() {
         let token = Record { name: "db2".to_owned(), ..some_record(Role::Member) };
         let check = |members: &[Member], member_id, registers, has_old_ways| {
@@ -235,7 +251,6 @@ mod tests {
                 assert_eq!(check(listed, id, false, Some(true)), Ok(()));
                 let refusal = check(listed, id, false, Some(false)).unwrap_err();
                 assert!(refusal.contains("`etcd leave db2`"), "{refusal}");
-                assert_eq!(check(listed, id, false, None).is_ok(), id != 0);
             }
             let refusal = check(&members[..1], id, true, Some(true)).unwrap_err();
             assert!(refusal.starts_with("no new member can join"), "{refusal}");

@@ -21,8 +21,8 @@ use super::{
 use crate::certs::{CaFile, CertificateInfo, Files, Key, Leaf, Purpose, Request, Validity};
 use etcd_base::types::hash::sha256;
 use etcd_base::types::url::Url;
+use etcd_base::types::version::too_old;
 use etcd_config::Policy;
-use etcd_config::policy::Item;
 use etcd_net::client::retry::is_connection_failure;
 use etcd_net::transport::{
     DialError, HandshakeFailure, Pin, TlsError, VerifyFailure, dial, pinned,
@@ -211,10 +211,10 @@ impl EnrolClient {
         }
         let mut issuers = parse_issuers(&response.issuers);
         issuers.retain(|url| !token.issuers.contains(url));
-        let mut policy = Policy::from_json(&response.policy).unwrap_or_default();
-        if response.compacts_near_quota {
-            policy.set(Item::NearQuota, "true");
-        }
+        let policy = match token.role {
+            Role::Member => read_policy(&response.policy)?,
+            Role::Client => Policy::default(),
+        };
         let files = response.ca_files.into_iter();
         Ok(Enrolled {
             certificates,
@@ -246,7 +246,7 @@ impl EnrolClient {
     /// responds.
     pub async fn policy(&self, token: &Token) -> Result<Policy, IssuerError> {
         let call = |to| async move { PoliciesClient::new(to).read(credential(token)).await };
-        Ok(Policy::from_json(&self.on_channel(call).await?.policy).unwrap_or_default())
+        read_policy(&self.on_channel(call).await?.policy)
     }
 
     /// Registers this machine as a learner, and returns the value for `--initial-cluster`. Fails
@@ -350,6 +350,11 @@ pub(super) fn read_trust(message: Trust, of_member: bool) -> Result<Trust, Issue
     Ok(message)
 }
 
+/// An issuer that knows no policy sends an empty object. One that sends nothing is too old.
+fn read_policy(json: &str) -> Result<Policy, IssuerError> {
+    Policy::from_json(json).ok_or_else(|| IssuerError::BadResponse(too_old("the issuer")))
+}
+
 fn credential(token: &Token) -> Credential {
     Credential { id: token.id.clone(), secret: token.secret.to_vec().into() }
 }
@@ -397,9 +402,8 @@ pub(super) fn classify(status: &Status) -> IssuerError {
             causes.dedup();
             IssuerError::Unreachable(causes.last().cloned().unwrap_or_default())
         }
-        Code::Unimplemented => IssuerError::Unreachable(
-            "the issuer's release is too old for this request; upgrade it".to_owned(),
-        ),
+        // The next issuer may be newer.
+        Code::Unimplemented => IssuerError::Unreachable(too_old("the issuer")),
         _ => IssuerError::Refused(message),
     }
 }
@@ -422,5 +426,18 @@ impl IssuerAddress {
             socket.connect(url.address()).ok()?;
             Some(socket.local_addr().ok()?.ip())
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_issuer_that_lacks_a_call_or_sends_no_policy_is_too_old() {
+        assert_eq!(read_policy(&Policy::default().to_json()).unwrap(), Policy::default());
+        for error in [read_policy("").unwrap_err(), classify(&Status::unimplemented(""))] {
+            assert!(error.to_string().ends_with(&too_old("the issuer")), "{error}");
+        }
     }
 }

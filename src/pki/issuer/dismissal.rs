@@ -108,18 +108,9 @@ pub async fn dismiss(
     };
     let mut revoked = Vec::new();
     let mut left = Vec::new();
-    let mut warnings = Vec::new();
     if let Some(target) = &target {
         revoked = issuers.revoke(target).await?.certificates;
         let holdings = locked(layout, Holdings::read).await?;
-        if holdings.has_lost_records() && successor.is_none() {
-            warnings.push(
-                "members and proxies before 0.24.0 still accept the certificates that the former \
-                 CAs have signed for the removed machine; upgrade those members and proxies, or \
-                 replace the CAs"
-                    .to_owned(),
-            );
-        }
         let earlier = successor.map(|member| holdings.earlier_peers(&member.name, id));
         let found = holdings.left_with(earlier.as_ref().unwrap_or(&revoked));
         left = found.into_iter().map(|info| info.der.clone().into()).collect();
@@ -130,7 +121,7 @@ pub async fn dismiss(
         has_retired_predecessors: retires_predecessors && target.is_some(),
         exposure,
         is_repeated,
-        warnings: [issuers.warnings(), warnings].concat(),
+        warnings: issuers.warnings(),
         retired: issuers.retired.iter().map(ToString::to_string).collect(),
     })
 }

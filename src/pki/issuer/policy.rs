@@ -3,14 +3,16 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use tonic::{Code, Status};
+use tonic::{Code, Response, Status};
 
 use super::members::{Cluster, NotYet};
 use etcd_base::types::phrase::Phrase;
+use etcd_base::types::version::too_old;
 use etcd_config::Policy;
+use etcd_config::policy::Item;
 use etcd_proto::enrol::Applicant;
 use etcd_proto::etcdserverpb::Member;
-use etcd_proto::members::EncryptionRequest;
+use etcd_proto::members::{EncryptionRequest, EncryptionResponse};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// The details of the status that refuses a machine without a master key.
@@ -50,31 +52,29 @@ impl Cluster {
     async fn read_policy(&self) -> Result<Policy, NotYet> {
         let client = self.connect().await?;
         let shown = Policy::of_metrics(&client.page("/metrics").await.unwrap_or_default());
-        if shown.is_encrypted().is_some() {
+        let is_complete = shown.get(Item::AuditOutput).is_some();
+        if is_complete {
             return Ok(shown);
         }
         // With `--listen-client-http-urls` this port has no metrics.
-        match client.members().encryption(EncryptionRequest {}).await {
-            Ok(response) => {
-                let response = response.into_inner();
-                let policy = Policy::from_json(&response.policy).unwrap_or_default();
-                Ok(policy.with_encryption(!response.master_key_id.is_empty()))
-            }
-            Err(status) if status.code() == Code::Unimplemented => {
-                Ok(policy_if_unimplemented(&status))
-            }
-            Err(status) => Err(NotYet::Wait(format!("the cluster says: {}", status.message()))),
-        }
+        let response = client.members().encryption(EncryptionRequest {}).await;
+        policy_of_response(response.map(Response::into_inner))
     }
 }
 
-/// The Go etcd lacks the whole service, and never encrypts. Our earlier releases lack only the
-/// method, and some of them encrypt.
-fn policy_if_unimplemented(status: &Status) -> Policy {
-    if Phrase::UnknownService.is_in(status.message()) {
-        Policy::default().with_encryption(false)
-    } else {
-        Policy::default()
+fn policy_of_response(response: Result<EncryptionResponse, Status>) -> Result<Policy, NotYet> {
+    let old_member = || NotYet::Wait(too_old("a member"));
+    match response {
+        Ok(response) => {
+            let policy = Policy::from_json(&response.policy).ok_or_else(old_member)?;
+            Ok(policy.with_encryption(!response.master_key_id.is_empty()))
+        }
+        // The Go etcd lacks the whole service, and never encrypts.
+        Err(status) if Phrase::UnknownService.is_in(status.message()) => {
+            Ok(Policy::default().with_encryption(false))
+        }
+        Err(status) if Phrase::UnknownMethod.is_in(status.message()) => Err(old_member()),
+        Err(status) => Err(NotYet::Wait(format!("the cluster says: {}", status.message()))),
     }
 }
 
@@ -105,14 +105,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_earlier_release_without_metrics_may_encrypt_and_the_go_etcd_does_not() {
-        for (message, is_encrypted) in [
-            ("unknown service members.Members", Some(false)),
-            ("unknown method Encryption for service members.Members", None),
-            ("", None),
-        ] {
-            let policy = policy_if_unimplemented(&Status::unimplemented(message));
-            assert_eq!(policy.is_encrypted(), is_encrypted, "{message}");
+    fn the_go_etcd_does_not_encrypt_and_a_member_without_a_policy_is_too_old() {
+        let go_etcd = Status::unimplemented("unknown service members.Members");
+        assert_eq!(policy_of_response(Err(go_etcd)).unwrap().is_encrypted(), Some(false));
+        let no_method =
+            Status::unimplemented("unknown method Encryption for service members.Members");
+        for response in [Err(no_method), Ok(EncryptionResponse::default())] {
+            assert_eq!(policy_of_response(response).unwrap_err().to_string(), too_old("a member"));
         }
     }
 }

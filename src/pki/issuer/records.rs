@@ -69,8 +69,7 @@ pub struct Record {
     /// Expiry time, in Unix seconds.
     pub expires: u64,
     pub uses_left: u32,
-    /// The only host that may redeem a prepared token. A spent token is bound to keys instead, and
-    /// earlier releases can then read its record.
+    /// The only host that may redeem a prepared token. A spent token is bound to keys instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
     /// SHA-256 of each set of public keys that the join token got certificates for. Presenting the
@@ -173,7 +172,7 @@ impl Tokens {
         Ok(found)
     }
 
-    /// Stores a new token, and its number in a file of its own, which earlier releases ignore.
+    /// Stores a new token, and its number in a file of its own.
     pub fn create(&self, pki: &Pki, record: &Record) -> Result<(), CertError> {
         self.write(pki, record)?;
         let Some(path) = self.path(&record.id) else { return Ok(()) };

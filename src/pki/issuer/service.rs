@@ -10,6 +10,7 @@ use tokio::task::spawn_blocking;
 use tonic::{Request, Response, Status};
 
 use super::addresses::texts;
+use super::admission::check_release;
 use super::audit::AuditedCall;
 use super::failed_attempts::Attempts;
 use super::members::{Cluster, NotYet, public};
@@ -25,7 +26,6 @@ use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
 use etcd_base::types::hosts::site;
 use etcd_base::types::url::{Scheme, Url};
 use etcd_config::Policy;
-use etcd_config::policy::Item;
 use etcd_net::transport::{Credentials, Identity, check_source_address};
 use etcd_proto::enrol::departure_server::Departure;
 use etcd_proto::enrol::dismissal_server::Dismissal;
@@ -153,6 +153,10 @@ impl Service {
         let token =
             self.with_signer(&from, move |signer, _| signer.known(credential.as_ref())).await?;
         let is_member = token.role == Role::Member;
+        if is_member {
+            check_release(request.applicant.as_ref())
+                .map_err(|why| self.refuse(&from, Refusal::Request(why)))?;
+        }
         let members = self.cluster.listed().await;
         if let Some(applicant) = request.applicant.as_ref().filter(|applicant| applicant.replaces) {
             self.check_replaceable(&token.name, applicant, &members).await?;
@@ -173,7 +177,6 @@ impl Service {
         let mut response = signed.await?;
         if is_member {
             response.members = public(&members);
-            response.compacts_near_quota = policy.get(Item::NearQuota) == Some("true");
             response.policy = policy.to_json();
         } else {
             response.client_urls = self.cluster.client_urls(members);

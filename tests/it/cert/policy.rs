@@ -109,7 +109,6 @@ fn restart_issuer_for(machine: &mut Machine, endpoint: SocketAddr) {
     machine.at.0 = own;
 }
 
-/// An issuer of an older release takes the same path as the one that is cut off here.
 #[test]
 fn a_replacement_needs_a_key_also_if_its_issuer_knows_no_policy() {
     let [mut first, mut second, mut third] = Machine::three(&[]);

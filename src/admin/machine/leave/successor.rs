@@ -53,7 +53,8 @@ impl Departure<'_> {
                 let nothing = DismissResponse { warnings, ..DismissResponse::default() };
                 Err(self.spared("here", &nothing))
             }
-            // An issuer before 0.10.0 refuses this call, and the departure has checks of its own.
+            // The issuer refuses a name that another member shares, for example. The departure has
+            // checks of its own.
             Ok(_) | Err(IssuerError::Refused(_)) => Ok(()),
             Err(error) => Err(CommandError::Failed(format!(
                 "nothing was changed, because the name {:?} might also refer to an earlier \
@@ -64,8 +65,8 @@ impl Departure<'_> {
         }
     }
 
-    /// Doctor advises the command by these records. Another issuer may be of a release before 0.18.0,
-    /// or may never have been polled by the earlier machine.
+    /// Doctor advises the command by these records. Another issuer may never have been polled by
+    /// the earlier machine.
     fn is_successor_by_own_records(&self, id: u64) -> bool {
         let layout = &self.machine.layout;
         layout.has_ca()

@@ -116,8 +116,7 @@ impl Member<'_> {
             self.diagnose(&wanted)?;
         }
         let mut plan = Plan::default();
-        let why_unknown = "no member has reported its encryption setting: start or upgrade the \
-            members, or create the join token on an upgraded machine";
+        let why_unknown = "no member has reported its encryption setting: start the members";
         master_key::require(policy, why_unknown, &self.machine, &mut plan);
         let decision = plan.decide(&self.args.consent()?);
         if decision.is_err() && before == Before::Repairing && !self.machine.file.exists() {
@@ -148,7 +147,7 @@ impl Member<'_> {
                     }
                 }
                 Err(_) if before == Before::Leaving => return Ok(Policy::default()),
-                // Issuers before 0.18.0 lack the call, and a repair does not depend on the issuer.
+                // A repair does not depend on the issuer.
                 Err(_) => {
                     attempts += 1;
                     let reported = self.policy_of_members()?;

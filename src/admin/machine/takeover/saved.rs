@@ -40,7 +40,7 @@ impl Unfinished {
     pub(crate) const ABORT: Self = Self("`etcd cert transition abort`");
     /// For a takeover that has not come to the files.
     pub(crate) const TAKEOVER: Self = Self("`etcd init` or `etcd join`");
-    /// A drop-in of 1.0.0 or earlier does not tell.
+    /// For a drop-in that does not name its command.
     const ANY: Self = Self("`etcd init`, `etcd join` or `etcd cert transition abort`");
 
     pub(super) fn takeover(token: Option<&Token>) -> Self {

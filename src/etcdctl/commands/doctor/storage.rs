@@ -359,7 +359,7 @@ fn history(survey: &Survey, usage: &Usage<'_>) -> Option<Finding> {
     ))
 }
 
-/// The Go etcd and earlier releases lack the setting, and do not show it.
+/// The Go etcd lacks the setting, and does not show it.
 fn near_quota(survey: &Survey, usage: &Usage<'_>) -> Option<Finding> {
     (usage.seen.probe.setting("compact-near-quota") == Some("false")).then(|| {
         let summary = "If old revisions fill the space quota, writes stop until you compact the \

@@ -1,20 +1,17 @@
 //! `endpoint encryption`: the master key that each member's data is under.
 
 use serde_json::json;
-use tonic::{Code, Response};
 
 use crate::commands::command;
 use crate::commands::endpoint::target_endpoints;
 use crate::session::{Environment, Session, block_on};
 use etcd_base::args::Parsed;
-use etcd_base::telemetry::metrics::Metrics;
 use etcd_base::types::ids::MemberId;
 use etcd_command::Command;
 use etcd_command::failure::{ExitKind, Failure, describe};
 use etcd_command::format::{Format, table};
 use etcd_command::output::show;
-use etcd_net::client::Client;
-use etcd_proto::members::EncryptionRequest;
+use etcd_snapshot::at_rest;
 
 pub(crate) static COMMAND: Command = Command {
     run: Some(|_, parsed, environment| block_on(encryption(parsed, environment))),
@@ -69,39 +66,16 @@ async fn encryption(parsed: &mut Parsed, environment: &Environment) -> Result<()
 async fn master_key_id(session: &Session, endpoint: &str) -> Result<Option<String>, String> {
     let message = |failure: Failure| failure.message.unwrap_or_default();
     let client = session.at(endpoint).map_err(message)?;
-    let response = session.within(client.members().encryption(EncryptionRequest {})).await;
+    let response = session.within(at_rest::encryption(&client)).await;
     let response = response.map_err(|late| client.last_dial_error().unwrap_or(message(late)))?;
-    let id = match response.map(Response::into_inner) {
-        Ok(response) => {
-            if response.is_proxied {
-                let member = MemberId(response.header.unwrap_or_default().member_id);
-                eprintln!(
-                    "{endpoint} is a proxy, so only member {member} was asked: to see all \
-                     members, pass each member's client URL in --endpoints"
-                );
-            }
-            response.master_key_id
-        }
-        Err(status) if status.code() == Code::Unimplemented => {
-            session.within(from_metrics(&client)).await.map_err(message)??
-        }
-        Err(status) => return Err(describe(&status)),
-    };
-    Ok((!id.is_empty()).then_some(id))
-}
-
-/// Earlier releases name their master key only among their metrics.
-async fn from_metrics(client: &Client) -> Result<String, String> {
-    let page = client.page("/metrics").await.map_err(|why| {
-        format!(
-            "the server does not report its master key over gRPC, and the fallback to GET \
-            /metrics failed: {why}"
-        )
-    })?;
-    let metrics = Metrics::parse(&page);
-    let sample = metrics.all("etcd_rs_encryption_at_rest").next().ok_or(
-        "the server has no encryption at rest: it is a Go etcd or an earlier release \
-         of etcd in Rust",
-    )?;
-    Ok(sample.label("master_key_id").to_owned())
+    let response = response.map_err(|status| describe(&status))?;
+    let header = response.header.ok_or("the server has no encryption at rest: it is a Go etcd")?;
+    if response.is_proxied {
+        let member = MemberId(header.member_id);
+        eprintln!(
+            "{endpoint} is a proxy, so only member {member} was asked: to see all members, pass \
+             each member's client URL in --endpoints"
+        );
+    }
+    Ok(Some(response.master_key_id).filter(|id| !id.is_empty()))
 }

@@ -26,8 +26,8 @@ use etcd_command::Command;
 use etcd_command::failure::{ExitKind, Failure, describe};
 use etcd_command::output::show;
 use etcd_installation::backup_timestamp as timestamp;
-use etcd_proto::members::{EncryptionRequest, RecordBackupRequest};
-use etcd_snapshot::at_rest::AtRest;
+use etcd_proto::members::RecordBackupRequest;
+use etcd_snapshot::at_rest::{self, AtRest};
 use etcd_snapshot::encryption::Recipients;
 use etcdutl::encryption::{ENCRYPT_TO, PLAINTEXT, recipients};
 
@@ -169,22 +169,17 @@ fn advise_login(mut failure: Failure) -> Failure {
     failure
 }
 
-/// Limits the time of a call. A server that lacks the method gives an empty response.
-async fn optional<T: Default>(
+async fn limited<T>(
     limit: Duration,
-    call: impl Future<Output = Result<Response<T>, Status>>,
-) -> Result<Response<T>, Status> {
-    match timeout(limit, call).await {
-        Ok(Err(status)) if status.code() == Code::Unimplemented => Ok(Response::new(T::default())),
-        Ok(response) => response,
-        Err(_) => Err(Status::deadline_exceeded("context deadline exceeded")),
-    }
+    call: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    let late = |_| Err(Status::deadline_exceeded("context deadline exceeded"));
+    timeout(limit, call).await.unwrap_or_else(late)
 }
 
 async fn at_rest(session: &Session, limit: Duration) -> Result<AtRest, Failure> {
-    let mut members = session.client.members();
-    let response =
-        session.request(optional(limit, members.encryption(EncryptionRequest {}))).await?;
+    let call = limited(limit, at_rest::encryption(&session.client));
+    let response = session.request(async { call.await.map(Response::new) }).await?;
     Ok(AtRest::of(&response))
 }
 
@@ -193,15 +188,17 @@ async fn record(session: &Session, path: &Path, limit: Duration) {
     let system = rustix::system::uname();
     let location = format!("{}:{}", system.nodename().to_string_lossy(), path.display());
     let mut members = session.client.members();
-    let why = match optional(limit, members.record_backup(RecordBackupRequest { location })).await {
-        Ok(response) if response.get_ref().header.is_some() => {
+    let why = match limited(limit, members.record_backup(RecordBackupRequest { location })).await {
+        Ok(response) => {
             let error = response.get_ref().trust_error.as_str();
             if !error.is_empty() {
                 log("warn", &[("msg", WITHOUT_TRUST), ("error", error)]);
             }
             return;
         }
-        Ok(_) => "this server does not support recording backups".to_owned(),
+        Err(status) if status.code() == Code::Unimplemented => {
+            "this server does not support recording backups".to_owned()
+        }
         Err(status) => describe(&status),
     };
     log(

@@ -147,7 +147,7 @@ fn describe(member: &MemberRow) -> (Tone, &'static str, &str) {
             leader if leader == member.id => (Tone::Good, role, url),
             _ => (Tone::Normal, role, url),
         },
-        State::Unsupported => (Tone::Warning, role, "Go etcd or older release: no data"),
+        State::Unsupported => (Tone::Warning, role, "Go etcd: no data"),
         State::Denied(_) => (Tone::Bad, "denied", "top needs the root role"),
         State::Unresponsive => (Tone::Bad, "no response", url),
         State::Down(reason) => (Tone::Bad, "down", reason.as_str()),

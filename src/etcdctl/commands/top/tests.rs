@@ -139,7 +139,7 @@ fn every_panel_is_on_a_screen_of_80_by_24() {
         "1 of 3 members",
         "leader",
         "down",
-        "Go etcd or older release: no data",
+        "Go etcd: no data",
         "CLIENT USER",
         "METHOD",
         "PREFIX",

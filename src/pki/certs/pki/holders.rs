@@ -56,7 +56,7 @@ impl Pki {
     }
 
     /// The ID of the first certificate that `info` is known to renew, and whether that is sure to be the
-    /// very first. Only for certificates of releases before 0.24.0 does this depend on the records.
+    /// very first. Only for certificates that began without a holder ID does this depend on the records.
     pub fn origin(&self, info: &CertificateInfo) -> Result<(String, bool), CertError> {
         let mut id = info.holder_id();
         for _ in 0..MAX_RENEWALS {
@@ -71,7 +71,7 @@ impl Pki {
         Ok((id, false))
     }
 
-    /// Whether a release before 0.24.0 has signed `info` or a certificate that it renews.
+    /// Whether `info`, or a certificate that it renews, was signed without a holder ID.
     pub fn needs_records(info: &CertificateInfo) -> bool {
         info.holder_id().len() > ID_DIGITS
     }

@@ -37,7 +37,7 @@ impl MachineId {
 
 impl RevokedName {
     /// Says that `successor` has replaced the earlier machines of this name. It covers no
-    /// certificate, so an issuer before 0.18.0 only passes it on.
+    /// certificate.
     pub fn succession(name: &str, successor: MachineId) -> Self {
         let key = [name.as_bytes().to_vec(), successor.mark().into_bytes()];
         // Every issuer notices a succession, and all of them must make the same entry.

@@ -97,8 +97,7 @@ impl Pki {
         Ok(steps)
     }
 
-    /// Lists the serial numbers of what is revoked only through its holder, for earlier releases and the
-    /// Go etcd.
+    /// Lists the serial numbers of what is revoked only through its holder, for the Go etcd.
     pub(crate) fn list_known_serials(&self) -> Result<(), CertError> {
         let revoked = self.revoked_serials()?;
         let mut unlisted = if revoked.is_empty() { Vec::new() } else { self.issued()? };

@@ -28,7 +28,7 @@ pub struct RevokedName {
     pub is_machine: bool,
     /// The name of the client CA whose key the machine has kept; empty if it has none.
     pub exposed_ca: String,
-    /// What its entries in the CRL say. A release before 0.24.0 lists none, and has zero here.
+    /// What its entries in the CRL say. Zero for a revocation that lists only serial numbers.
     #[serde(default)]
     pub cutoff: u64,
 }
@@ -45,7 +45,7 @@ impl RevokedName {
         }
     }
 
-    /// Leaves out the member of this name. An issuer before 0.24.0 only passes it on.
+    /// Leaves out the member of this name.
     pub fn of_clients(name: &str) -> Self {
         Self { mark: clients_of(&member_mark(name)), ..Self::new(name) }
     }
@@ -153,7 +153,7 @@ impl Pki {
         )
     }
 
-    /// Whether this could be a certificate that a revocation by a release before 0.24.0 has missed.
+    /// Whether this could be a certificate that a revocation without a cutoff has missed.
     pub(crate) fn may_have_escaped(&self, info: &CertificateInfo) -> Result<bool, CertError> {
         let is_covered = self.revoked_names()?.iter().any(|it| it.cutoff == 0 && it.covers(info));
         Ok(is_covered && !self.is_recorded(info)?)

@@ -207,7 +207,7 @@ impl Holdings {
     }
 
     /// The valid peer certificates with which other holders of `peer`'s name have polled earlier, and which
-    /// do not state an earlier machine. An issuer before 0.18.0 and `etcd cert issue` number no machines.
+    /// do not state an earlier machine. Some state none, such as those of `etcd cert issue`.
     /// Two that state the same machine have one holder, even if the record of a renewal between them is missing.
     fn unordered(&self, peer: &CertificateInfo) -> Vec<CertificateInfo> {
         let is_unordered = |it: &&CertificateInfo| {

@@ -22,8 +22,8 @@ use crate::certs::{
 };
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::hash::sha256;
-use etcd_base::types::hex::hex;
 use etcd_base::types::url::Url;
+use etcd_base::types::version::too_old;
 use etcd_net::transport::{Pin, signed_by};
 use etcd_proto::enrol::{self, SyncAnswer, SyncRequest, SyncState};
 
@@ -201,6 +201,9 @@ impl CsrSigner {
                 "the calling issuer's certificate is not valid: {why}"
             )));
         }
+        if state.revoked_names_digest == 0 {
+            return Err(Refusal::Request(too_old("the calling issuer")));
+        }
         // A revoked caller changes nothing here, but learns that it was revoked.
         if pki.is_revoked(&info)? {
             return Ok(revoked_state(&pki, &state)?);
@@ -248,15 +251,9 @@ fn revoked_state(pki: &Pki, caller: &SyncState) -> Result<SyncAnswer, CertError>
         revocations: revocations(pki, caller.revocations_digest)?,
         ..SyncAnswer::default()
     };
-    if ![0, pki.revoked_names_digest()?].contains(&caller.revoked_names_digest) {
-        let names = pki.revoked_names()?;
-        let revoked = pki.revoked_serials()?;
-        let mut valid = pki.issued()?;
-        valid.retain(|info| names.iter().any(|name| name.covers(info)) && !info.is_among(&revoked));
-        response.revoked_names = Some(enrol::RevokedNames {
-            names: names.into_iter().map(Into::into).collect(),
-            vouched: valid.iter().map(|info| hex(&info.serial)).collect(),
-        });
+    if caller.revoked_names_digest != pki.revoked_names_digest()? {
+        let names = pki.revoked_names()?.into_iter().map(Into::into).collect();
+        response.revoked_names = Some(enrol::RevokedNames { names });
     }
     Ok(response)
 }

@@ -73,15 +73,6 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
     let Some(mut issuers) = issuers else { return Ok(preview.unwrap_or_default()) };
     let done = context::block_on(issuers.revoke(&target))??;
     let mut report = Report::default();
-    if !open()?.lost_cas(Side::Client)?.is_empty()
-        && (target.has_renewals || !target.names.is_empty())
-    {
-        report.warn(
-            "members and proxies before 0.24.0 still accept the holder's certificates from before \
-             the CAs were recovered; upgrade those members and proxies, or revoke each certificate \
-             by its file",
-        );
-    }
     let spared = spared_member(&open()?, &target)?;
     if done.certificates.is_empty() && done.tokens == 0 {
         let notes: String =
@@ -239,7 +230,7 @@ fn spared_member(pki: &Pki, target: &Target) -> Result<Option<String>, CommandEr
 }
 
 /// Fails the command if the records cannot tell the renewals of a file from its namesakes. Only
-/// certificates that began with a release before 0.24.0 need the records for that.
+/// certificates that began without a holder ID need the records for that.
 fn show_unlinked(
     pki: &Pki,
     target: &Target,
@@ -262,7 +253,7 @@ fn show_unlinked(
     if may_have_renewals {
         report.code = 1;
         report.warn(format!(
-            "a release before 0.24.0 first signed this certificate, and records of its renewals are \
+            "this certificate was first signed without a holder ID, and records of its renewals are \
              missing, so other certificates of the same client may still be valid; to revoke all \
              certificates with this name: {}",
             CertTask::Revoke { serial: given.name() }.command(pki.layout().dir())

@@ -1,6 +1,6 @@
 //! The records of issued certificates: a copy of each, and for a renewed one the serial number of
-//! its predecessor. They serve to list certificates, to give the Go etcd and earlier releases the
-//! serial numbers of a revoked holder, and during a CA rotation to find who needs a new certificate.
+//! its predecessor. They serve to list certificates, to give the Go etcd the serial numbers of a
+//! revoked holder, and during a CA rotation to find who needs a new certificate.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fs;
@@ -18,7 +18,7 @@ use etcd_base::types::hex::hex;
 pub(super) const REPLACED: &str = "replaced";
 /// The extension of the file beside a peer certificate that lists what else its machine has.
 pub(super) const STORED: &str = "stored";
-/// The file in which releases before 0.24.0 gather expired records.
+/// A CA directory may have expired records gathered in this file, which is only read.
 const EXPIRED: &str = "expired.pem";
 
 impl Pki {

@@ -18,7 +18,7 @@ impl World {
         next
     }
 
-    /// A certificate as releases before 0.24.0 sign it, of which no issuer has a record.
+    /// A certificate without a holder ID, of which no issuer has a record.
     fn released(&mut self, name: &str) -> usize {
         self.grant(0, name, Role::Client);
         let pki = self.open(0);
@@ -117,15 +117,4 @@ fn a_later_machine_does_not_lift_a_token_over_a_revocation_that_its_issuer_has_m
     let first = world.enrol(1, "db", Role::Member);
     world.join(world.grants.len() - 1);
     assert_eq!([first, first + 1].map(|held| world.opens_at(0, held)), [true, true]);
-}
-
-#[test]
-fn an_earlier_issuer_that_hears_late_of_a_revocation_learns_what_was_enrolled_since() {
-    let mut world = World::new();
-    world.enrol(0, "app", Role::Client);
-    world.revoke_name(0, "app", Role::Client);
-    let again = world.enrol(0, "app", Role::Client);
-    world.call(1, 0, &Revoked::default());
-    let (_, response) = world.in_flight.pop().unwrap();
-    assert_eq!(response.revoked_names.unwrap().vouched, [hex(&world.held[again].info.serial)]);
 }

@@ -13,6 +13,7 @@ use crate::certs::{Key, Leaf, Lifetimes, Request, Validity};
 use crate::issuer::{
     Holder, Record, Role, Target, admin_text, dismissal, ensure_own, renewal_text,
 };
+use etcd_base::types::hex::hex;
 use etcd_net::transport::verify_chain;
 use etcd_proto::enrol::{Credential, Dismissed, EnrolRequest, RenewRequest};
 
@@ -425,10 +426,23 @@ fn a_successor_that_hears_late_of_a_dismissal_of_its_name_goes_on() {
     world.lose();
     world.grant(0, "issuer2", Role::Member);
     world.join(world.grants.len() - 1);
-    // As an earlier release does, it joins without taking the revoked names.
+    // Its CA directory lacks the revoked names.
     let successor = certs::MachineId::of(&world.held.last().unwrap().info).unwrap();
     world.open(2).set_machine_id(successor).unwrap();
     world.call(2, 0, &Revoked::default());
     world.deliver();
     assert!(world.is_informed(2));
+}
+
+#[test]
+fn an_issuer_that_does_not_exchange_revoked_names_is_too_old() {
+    let world = World::new();
+    let state = SyncState::default().encode_to_vec();
+    let (own, key) = world.issuers[1].layout.issuer_pair(Purpose::Server).load().unwrap();
+    let signature = key.sign(&sync_text(&state)).unwrap().into();
+    let request = SyncRequest { certificate: own.der.into(), signature, state: state.into() };
+    let Err(Refusal::Request(why)) = world.issuers[0].sync(&request) else {
+        panic!("the request was not refused");
+    };
+    assert_eq!(why, too_old("the calling issuer"));
 }
