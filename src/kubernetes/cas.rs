@@ -15,6 +15,7 @@ use crate::ca_copy::CaCopy;
 use crate::certificates::MAX_INTERVAL;
 use crate::record::Record;
 use crate::{Pod, waiting};
+use etcd_base::files::FileText;
 use etcd_base::types::clock::unix_time;
 use etcd_lifecycle::{CaFacts, Contents, CopyStamp, PodStage, Step, Wait, decide};
 use etcd_pki::certs::{Ca, CertError, CertificateInfo, Key, Validity};
@@ -180,7 +181,7 @@ pub(crate) fn signer<'a>(cas: &'a Texts, secret: &str, side: &str) -> Outcome<Se
 pub(crate) fn decode(secret: &Object) -> Texts {
     let text = |value: &String| {
         let bytes = Zeroizing::new(STANDARD.decode(value).unwrap_or_default());
-        Zeroizing::new(String::from_utf8_lossy(&bytes).into_owned())
+        FileText::decode(&bytes).lossy()
     };
     secret.data.iter().map(|(key, value)| (key.clone(), text(value))).collect()
 }

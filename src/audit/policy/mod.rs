@@ -46,14 +46,16 @@ impl Policy {
             });
         };
         let failed = |reason| AuditError::Policy { path: path.to_path_buf(), reason };
-        let text = read(path).map_err(|error| failed(error.to_string()))?;
+        let bytes = read(path).map_err(|error| failed(error.to_string()))?;
+        let text = FileText::decode(&bytes).strict().map_err(|error| failed(error.to_string()))?;
         let policy = Self::parse(&text)
             .map_err(|error| failed(format!("line {}: {}", error.line, error.text)))?;
         for YamlError { line, text: reason } in &policy.warnings {
             let file = path.display();
             tracing::warn!(%file, line, reason, "a rule of the audit policy has no effect");
         }
-        Ok(policy)
+        // Of the bytes, so that it is what `sha256sum` prints.
+        Ok(Self { digest: Some(hex(&sha256(&bytes))), ..policy })
     }
 
     pub(super) fn parse(text: &str) -> Result<Self, YamlError> {
@@ -72,7 +74,7 @@ impl Policy {
         }
         let rules = rules.iter().map(Rule::parse).collect::<Result<Vec<_>, _>>()?;
         let warnings = [effect::check(&rules)?, yaml::typos::find(text)].concat();
-        Ok(Self { rules, digest: Some(hex(&sha256(text.as_bytes()))), warnings })
+        Ok(Self { rules, digest: None, warnings })
     }
 
     pub(super) fn describe(&self, entry: &mut Entry) {
@@ -102,13 +104,13 @@ impl Policy {
     }
 }
 
-fn read(path: &Path) -> io::Result<String> {
+fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if files::open(path)?.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)? as u64 > MAX_FILE_BYTES
     {
         return Err(io::Error::other(format!("it has more than {MAX_FILE_BYTES} bytes")));
     }
-    Ok(FileText::decode(&bytes).strict()?.to_string())
+    Ok(bytes)
 }
 
 impl Rule {

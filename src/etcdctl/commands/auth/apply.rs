@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::path::Path;
 
 use futures::{StreamExt, stream};
@@ -16,6 +17,7 @@ use super::{ROOT, enabling};
 use crate::commands::command;
 use crate::session::{Environment, Session, block_on};
 use etcd_base::args::{Flag, Parsed};
+use etcd_base::files::FileText;
 use etcd_base::types::go_formats::io_error;
 use etcd_command::Command;
 use etcd_command::failure::{ExitKind, Failure};
@@ -114,7 +116,8 @@ async fn apply(session: &Session, task: &Task) -> Result<(), Failure> {
 
 fn read(path: &Path) -> Result<AuthFile, Failure> {
     let name = path.display();
-    let text = std::fs::read_to_string(path)
+    let text = File::open(path)
+        .and_then(|file| FileText::read(file)?.strict())
         .map_err(|error| Failure::bad_args(format!("open {name}: {}", io_error(&error))))?;
     let file = auth_file::parse(&text)
         .map_err(|error| Failure::bad_args(format!("{name}:{}: {}", error.line, error.text)))?;
