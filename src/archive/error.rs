@@ -40,7 +40,8 @@ pub enum ArchiveError {
          and --cacert): {0}"
     )]
     Refused(String),
-    /// The agent's keys or its cluster are not those in the archive's settings.
+    /// The agent's keys or its cluster are not those in the archive's settings, or the active
+    /// agent is too old.
     #[error("{0}")]
     Mismatch(String),
     #[error(

@@ -8,7 +8,7 @@ use etcd_config::Policy;
 use etcd_pki::certs::{PublicTrust, RevocationList};
 use etcd_snapshot::Attachments;
 
-/// Empty for a backup of an earlier release, and for a data directory.
+/// Empty for a backup without attachments, and for a data directory.
 pub(super) struct Carried {
     pub(super) trust: PublicTrust,
     pub(super) policy: Option<Policy>,
