@@ -7,6 +7,7 @@ use etcd::certs::Purpose;
 use crate::support::command::CommandOutput;
 use crate::support::home::Home;
 use crate::support::pki::{Pki, valid};
+use crate::support::process::Process;
 use crate::support::server::{Kind, Server};
 use etcd_base::files::saved_forms;
 
@@ -53,17 +54,18 @@ fn every_kind_of_text_file_is_read_in_every_saved_form() {
         }
         let variables = [("ETCD_ROOT_PASSWORD_FILE", password_file.as_str())];
         let mut server = Server::start_in(&Kind::Ours, "https", &flags, &variables);
-        let run = |certificate: &str, line: &str| {
+        let etcdctl = |certificate: &str, line: &str| {
             let mut command = server.etcdctl(line);
             command.current_dir(home.dir()).env("XDG_CONFIG_HOME", home.dir());
-            CommandOutput::run(command.args(pki.client_flags(certificate)))
+            command.args(pki.client_flags(certificate));
+            command
         };
-        let applied =
-            run("client", "--user=root:sécret auth apply users.yml --password-dir=passwords --yes");
+        let apply = "--user=root:sécret auth apply users.yml --password-dir=passwords --yes";
+        let applied = CommandOutput::run(&mut etcdctl("client", apply));
         assert_eq!(applied.code, Some(0), "{form}: {applied:?}");
-        let put = run("client", "--user=alice:密码 put a b");
+        let put = CommandOutput::run(&mut etcdctl("client", "--user=alice:密码 put a b"));
         assert!(put.stdout.starts_with("{\"header\""), "{form}: {put:?}");
-        assert_ne!(run("stolen", "--user=alice:密码 get a").code, Some(0), "{form}");
+        let _retrying = Process::start(&mut etcdctl("stolen", "get a"));
         server.wait_rejection("revoked");
         assert!(server.home().join("audit.log").exists(), "{form}");
     }
