@@ -23,6 +23,7 @@ mod manual;
 mod monitoring;
 mod moving_in;
 mod operators;
+mod released;
 mod restore;
 mod statefulset;
 mod support;
