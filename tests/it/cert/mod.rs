@@ -75,10 +75,11 @@ impl CertDir {
         certs
     }
 
-    /// Like [`Self::ready`], but a server does not renew the certificates, and so lets them expire.
+    /// Like [`Self::ready`], but with two issuers that do not run, so a server lets its certificates expire.
     fn without_renewal() -> Self {
-        let certs = Self::ready();
-        std::fs::remove_file(certs.path("issuer.json")).unwrap();
+        let certs = Self::new();
+        let issuers = [(); 2].map(|()| load::url(crate::support::cluster::address::reserve()));
+        certs.run(&["init", "--issuer", &issuers.join(",")]).good();
         certs
     }
 

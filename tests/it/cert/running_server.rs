@@ -232,6 +232,8 @@ async fn expiry_refuses_new_connections_and_keeps_open_ones() {
     // The server also starts with expired certificates, and `etcd cert renew` repairs them.
     clock.set(100 * DAY);
     server.restart();
+    // `etcd cert status` would report the issuers too.
+    std::fs::remove_file(certs.path("issuer.json")).unwrap();
     let cert = |verb: &str| {
         let mut command = Command::new(Kind::Ours.program("etcd"));
         by(&clock, command.args(["cert", verb, "--pki-dir"]).arg(certs.path("")))
