@@ -65,7 +65,7 @@ echo "== a revocation covers what the release has issued and renewed"
 is_served job-previous/job db2
 on $issuer cert revoke /srv/job/pki/clients/job.crt
 has_ended job/job db2 $issuer
-has_ended job-previous/job db2 db1
+has_ended job-previous/job db2 $issuer
 
 if since 0.15.1; then
   echo "== the lost machine ends, and its successor stays"
