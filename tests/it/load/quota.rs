@@ -159,11 +159,12 @@ async fn a_limit_that_cannot_be_set_gets_the_reason() {
         let (code, text) = refusal(set(&client, limit).await);
         assert!(code == Code::InvalidArgument && text.contains(reason), "{code:?}: {text}");
     }
-    let added = cluster.add(0, true).await;
-    let (code, text) = refusal(set(&client, quota("/a/", 1)).await);
-    assert_eq!(code, Code::FailedPrecondition, "{text}");
-    assert!(text.contains(&format!("member {:x} has not started", added.id)), "{text}");
     assert_eq!(listed(&client).await, []);
+
+    // Every member that may join can apply a limit, so one that has not started is no reason.
+    cluster.add(0, true).await;
+    set(&client, quota("/a/", 1)).await.unwrap();
+    assert_eq!(listed(&client).await, [(quota("/a/", 1), 0)]);
 }
 
 /// Sets two limits, and fills the quota.
