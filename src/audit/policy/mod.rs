@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::AuditError;
 use crate::entry::{Entry, Kind};
-use etcd_base::files::{self, FileText};
+use etcd_base::files;
 use etcd_base::types::hash::sha256;
 use etcd_base::types::hex::hex;
 use etcd_base::types::range::KeyRange;
@@ -47,7 +47,7 @@ impl Policy {
         };
         let failed = |reason| AuditError::Policy { path: path.to_path_buf(), reason };
         let bytes = read(path).map_err(|error| failed(error.to_string()))?;
-        let text = FileText::decode(&bytes).strict().map_err(|error| failed(error.to_string()))?;
+        let text = yaml::text_of(&bytes).map_err(|error| failed(error.to_string()))?;
         let policy = Self::parse(&text)
             .map_err(|error| failed(format!("line {}: {}", error.line, error.text)))?;
         for YamlError { line, text: reason } in &policy.warnings {

@@ -4,10 +4,13 @@ pub(super) mod dialect;
 pub mod typos;
 
 use std::collections::HashMap;
+use std::io;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Span, StrInput, Tag};
+
+use etcd_base::files::FileText;
 
 /// Nesting beyond which a file is refused; etcd's deepest key is four levels down.
 const MAX_DEPTH: usize = 64;
@@ -51,6 +54,17 @@ impl Node {
         }
     }
 
+    /// Whether a key or a value has bytes that could not be decoded.
+    fn is_garbled(&self) -> bool {
+        let is_garbled = |text: &str| text.contains(char::REPLACEMENT_CHARACTER);
+        let has_garbled_text = match &self.content {
+            Content::Scalar { text, .. } => is_garbled(text),
+            Content::List(_) => false,
+            Content::Map(entries) => entries.iter().any(|(key, ..)| is_garbled(key)),
+        };
+        has_garbled_text || self.children().into_iter().any(Self::is_garbled)
+    }
+
     fn height(&self) -> usize {
         self.children().into_iter().map(|child| child.height() + 1).max().unwrap_or_default()
     }
@@ -83,6 +97,16 @@ impl From<ScanError> for YamlError {
     fn from(error: ScanError) -> Self {
         Self { line: error.marker().line(), text: error.info().into() }
     }
+}
+
+/// The text of a YAML file. Comments may be in an encoding such as Latin-1, and keys and values may not.
+pub fn text_of(bytes: &[u8]) -> io::Result<String> {
+    let decoded = FileText::decode(bytes).strict().or_else(|error| {
+        let text = FileText::decode(bytes).lossy();
+        let is_only_in_comments = parse(&text).is_ok_and(|root| !root.is_garbled());
+        if is_only_in_comments { Ok(text) } else { Err(error) }
+    });
+    Ok(decoded?.to_string())
 }
 
 /// Parses a file that must have at most one document. An empty file is an empty map.
@@ -270,6 +294,17 @@ mod tests {
 
     fn scalar(line: usize, text: &str, plain: bool) -> Node {
         Node { line, content: Content::Scalar { text: text.into(), plain } }
+    }
+
+    #[test]
+    fn only_comments_may_be_in_a_foreign_encoding() {
+        let text = text_of(b"# M\xfcller\na: b # \xe9\n").unwrap();
+        assert_eq!(parse(&text), parse("\na: b\n"));
+        for garbled in [&b"\na: [\"b # \xe9\"]"[..], b"\n\xe9: b", b"a: |\n  # \xe9\n", b"\n[\xe9"]
+        {
+            let error = text_of(garbled).unwrap_err().to_string();
+            assert_eq!(error, "line 2 is not valid text; save the file as UTF-8");
+        }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::fs::File;
+use std::fs;
 use std::path::Path;
 
 use futures::{StreamExt, stream};
@@ -17,12 +17,12 @@ use super::{ROOT, enabling};
 use crate::commands::command;
 use crate::session::{Environment, Session, block_on};
 use etcd_base::args::{Flag, Parsed};
-use etcd_base::files::FileText;
 use etcd_base::types::go_formats::io_error;
 use etcd_command::Command;
 use etcd_command::failure::{ExitKind, Failure};
 use etcd_command::guard::{ACCEPT_LOSS, Consent, DRY_RUN, Decision, YES};
 use etcd_config::auth_file::{self, APPLY_MARK, AuthFile, RoleChanges};
+use etcd_config::yaml;
 use etcd_proto::authpb::Permission;
 use etcd_proto::etcdserverpb::{AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest};
 
@@ -116,8 +116,8 @@ async fn apply(session: &Session, task: &Task) -> Result<(), Failure> {
 
 fn read(path: &Path) -> Result<AuthFile, Failure> {
     let name = path.display();
-    let text = File::open(path)
-        .and_then(|file| FileText::read(file)?.strict())
+    let text = fs::read(path)
+        .and_then(|bytes| yaml::text_of(&bytes))
         .map_err(|error| Failure::bad_args(format!("open {name}: {}", io_error(&error))))?;
     let file = auth_file::parse(&text)
         .map_err(|error| Failure::bad_args(format!("{name}:{}: {}", error.line, error.text)))?;

@@ -1,7 +1,6 @@
 //! Settings files: YAML maps whose keys are the names of the global flags.
 
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
@@ -11,7 +10,6 @@ use crate::global_flags::{CACERT, CERT, GLOBAL, KEY};
 use etcd_admin::user_certificate::config_dir;
 use etcd_base::args::Kind;
 use etcd_base::args::suggest::nearest;
-use etcd_base::files::FileText;
 use etcd_base::types::go_formats::io_error;
 use etcd_command::Environment;
 use etcd_config::stack::{Entry, Origin};
@@ -75,7 +73,7 @@ fn read(path: &Path) -> io::Result<String> {
     if std::fs::metadata(path)?.len() > MAX_FILE_BYTES {
         return Err(ErrorKind::FileTooLarge.into());
     }
-    Ok(FileText::read(File::open(path)?)?.strict()?.to_string())
+    yaml::text_of(&std::fs::read(path)?)
 }
 
 pub(crate) fn parse(path: &Path, text: &str, settings: &mut Vec<Entry>, errors: &mut Vec<String>) {

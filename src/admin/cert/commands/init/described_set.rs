@@ -1,13 +1,11 @@
 //! `etcd init --set FILE`: a set of certificates for development, described in YAML.
 
-use std::fs::File;
 use std::time::Duration;
 
 use crate::args::Args;
 use crate::cert::commands::issue;
 use crate::cert::context;
 use crate::error::CommandError;
-use etcd_base::files::FileText;
 use etcd_base::types::duration::parse_ttl;
 use etcd_config::yaml::{self, Content, Node};
 use etcd_pki::certs::{CertError, INSECURE, Leaf, Pki, Purpose, Step, check_name};
@@ -30,8 +28,8 @@ impl Set {
     /// Reads the file that `--set` names. Errors name the line.
     pub(crate) fn of(args: &Args) -> Result<Self, CommandError> {
         let Some(path) = args.get(&super::SET) else { return Ok(Self::default()) };
-        let text = File::open(context::absolute(path)?)
-            .and_then(|file| FileText::read(file)?.strict())
+        let text = std::fs::read(context::absolute(path)?)
+            .and_then(|bytes| yaml::text_of(&bytes))
             .map_err(|error| CommandError::Failed(format!("cannot read {path}: {error}")))?;
         for typo in yaml::typos::find(&text) {
             eprintln!("warning: {path}:{}: {}", typo.line, typo.text);
