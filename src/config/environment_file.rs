@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use super::invisible;
 
 pub(super) const COMMENT: &str = "has a comment in its value: put the comment on a line of its own";
+/// For a file with a NUL byte, which every file in UTF-16 has.
+pub const NOT_UTF_8: &str = "it seems to be in UTF-16; save it as UTF-8 without a byte order mark";
 
 /// Each item comes with its line.
 #[derive(Debug, Default)]
@@ -77,6 +79,10 @@ pub(super) fn has_comment(value: &str) -> bool {
 pub(super) fn parse(text: &str) -> EnvironmentFile {
     let text = with_unix_line_ends(text);
     let mut file = EnvironmentFile::default();
+    if text.contains('\0') {
+        file.warnings.push((1, format!("systemd ignores this file: {NOT_UTF_8}")));
+        return file;
+    }
     let mut lines = (1..).zip(text.lines());
     while let Some((number, line)) = lines.next() {
         let mut warn = |text: String| file.warnings.push((number, text));
@@ -157,6 +163,13 @@ fn unquote(text: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_in_utf_16_gets_one_warning_that_names_the_encoding() {
+        let file = parse("A\0=\0b\0\n\0C\0=\0d\0\n\0E=f\n");
+        assert_eq!(file.assignments, []);
+        assert_eq!(file.warnings, [(1, format!("systemd ignores this file: {NOT_UTF_8}"))]);
+    }
 
     #[test]
     fn a_line_is_read_as_it_was_meant_or_has_a_warning() {

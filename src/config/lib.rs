@@ -86,6 +86,8 @@ pub use discovery_service::NAME as DISCOVERY_SERVICE_NAME;
 #[doc(hidden)]
 pub use env::misspelt_protections;
 #[doc(hidden)]
+pub use environment_file::NOT_UTF_8;
+#[doc(hidden)]
 pub use file::written::yaml_value;
 #[doc(hidden)]
 pub use flags::{server_flags, split_server_flags};

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::{Installation, YamlLines, YamlValue, raw_text};
 use etcd_base::files::FileText;
-use etcd_config::{UnitSettings, yaml_value};
+use etcd_config::{NOT_UTF_8, UnitSettings, yaml_value};
 
 /// The flag name of a setting, and its new value. `None` restores the default.
 pub type Change<'a> = (&'a str, Option<&'a str>);
@@ -42,6 +42,8 @@ pub enum EditError {
     CommandLine(String),
     #[error("{name} cannot be changed safely in {}; edit that file by hand", path.display())]
     ByHand { name: String, path: PathBuf },
+    #[error("systemd ignores {}: {NOT_UTF_8}", .0.display())]
+    NotUtf8(PathBuf),
     #[error("cannot read {}: {source}", path.display())]
     Read { path: PathBuf, source: std::io::Error },
 }
@@ -153,12 +155,16 @@ impl Editor<'_> {
         files.rev().find(|path| path.is_file() && !launch.reads(&path.to_string_lossy()))
     }
 
-    /// A YAML file in UTF-16 becomes UTF-8. Every other file keeps its bytes.
+    /// A YAML file in UTF-16 becomes UTF-8. Every other file keeps its bytes: to convert one of
+    /// systemd's would put all its settings into effect.
     fn read(&self, path: &Path, syntax: Syntax) -> Result<String, EditError> {
         if let Some(edit) = self.edits.iter().find(|edit| edit.path == path) {
             return Ok(edit.text.clone());
         }
         match etcd_base::files::read(path) {
+            Ok(bytes) if syntax != Syntax::Yaml && bytes.contains(&0) => {
+                Err(EditError::NotUtf8(path.to_owned()))
+            }
             Ok(bytes) => Ok(match (syntax, FileText::decode(&bytes).strict()) {
                 (Syntax::Yaml, Ok(text)) => raw_text::decode(text.as_bytes()),
                 _ => raw_text::decode(&bytes),

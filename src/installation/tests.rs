@@ -91,6 +91,17 @@ fn a_yaml_file_is_edited_in_every_saved_form() {
 }
 
 #[test]
+fn an_environment_file_in_utf_16_is_not_edited() {
+    let dir = install("EnvironmentFile=CONF\nExecStart=/bin/etcd", "");
+    for (form, bytes) in saved_forms("ETCD_NAME=a\n") {
+        fs::write(dir.path().join("etcd.conf"), bytes).unwrap();
+        let refusal = service(&dir).edits(&[(QUOTA, Some("7"))]).err().map(|it| it.to_string());
+        let names_the_encoding = refusal.map(|text| text.contains("save it as UTF-8"));
+        assert_eq!(names_the_encoding, form.starts_with("UTF-16").then_some(true), "{form}");
+    }
+}
+
+#[test]
 fn no_command_is_guessed() {
     let set = Advice::Set { name: QUOTA, value: "1".to_owned() };
     let script = service(&install("ExecStart=/opt/start-etcd", ""));
