@@ -8,7 +8,7 @@ use futures::stream::{self, StreamExt};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::probe::{self, Dialer};
 use super::repair_messages::STANDING_PATH;
@@ -150,7 +150,17 @@ fn missing(
     Ok(Some(missing).filter(|missing| missing.count > 0))
 }
 
+/// A member that has found its majority closes its connections, and accepts the next one once it runs.
+/// A quick failure is therefore tried again.
 async fn program_of(member: &Member, own: &Prepared, dialer: Dialer<'_>) -> Program {
+    let began = Instant::now();
+    match identify(member, own, dialer).await {
+        Program::Unknown(_) if began.elapsed() < TIMEOUT => identify(member, own, dialer).await,
+        program => program,
+    }
+}
+
+async fn identify(member: &Member, own: &Prepared, dialer: Dialer<'_>) -> Program {
     let mut reason = "it has no peer URL".to_owned();
     for url in urls(member) {
         match probe::post(&url, PREPARED_PATH, own, dialer, TIMEOUT).await {
