@@ -310,7 +310,7 @@ mod tests {
         call(7).unwrap();
         findings.set_outdated(member, true);
         for refused in [nameless, call(7), findings.check_peer(member)] {
-            assert!(refused.unwrap_err().message().ends_with("upgrade that member to 1.0.2 first"));
+            assert!(refused.unwrap_err().message().ends_with("upgrade it to 1.0.2 first"));
         }
         call(8).unwrap();
         findings.check_peer(member).unwrap();

@@ -1,4 +1,4 @@
-//! Refuses members whose programs are older than [`OLDEST_PEER`], as far as they can be told apart.
+//! Refuses members whose programs are older than [`OLDEST`], as far as they can be told apart.
 //!
 //! No peer call names a release, so the evidence is what a running process leaves out: its calls name
 //! no lineage or process (before 0.9.0), or its response to a probe has no disk report (before
@@ -10,11 +10,9 @@ use tonic::Status;
 use super::admission::INCOMPATIBLE;
 use super::network::Network;
 use etcd_base::types::ids::MemberId;
+use etcd_base::types::version::{OLDEST, too_old};
 use etcd_proto::peer::ProbeAnswer;
 use etcd_state::membership::LEVEL;
-
-/// The oldest release that this one works with.
-const OLDEST_PEER: &str = "1.0.2";
 
 /// The error for the calls of an outdated member, which logs it.
 pub(super) fn refusal(member: MemberId) -> Status {
@@ -22,10 +20,7 @@ pub(super) fn refusal(member: MemberId) -> Status {
 }
 
 fn advice(member: MemberId) -> String {
-    format!(
-        "member {member} runs a release of etcd in Rust before {OLDEST_PEER}; upgrade that member \
-         to {OLDEST_PEER} first"
-    )
+    too_old(&format!("member {member}"))
 }
 
 impl Network {
@@ -45,9 +40,9 @@ impl Network {
         let is_majority = 2 * outdated.len() > others.len() + 1;
         if is_majority {
             let error = format!(
-                "most members ({}) run a release of etcd in Rust before {OLDEST_PEER}, which this \
-                 release cannot work with; install {OLDEST_PEER} on this member, upgrade the other \
-                 members to {OLDEST_PEER}, and only then install this release",
+                "most members ({}) run a release of etcd in Rust before {OLDEST}, which this \
+                 release cannot work with; install {OLDEST} on this member, upgrade the other \
+                 members to {OLDEST}, and only then install this release",
                 outdated.join(", ")
             );
             return self.links.supervisor().fail("consensus", error);

@@ -129,8 +129,8 @@ async fn raft_requests_of_non_members_are_refused_with_the_reason() {
     }
     let outdated = request_vote(&address, &words(header.cluster_id, to, "1")).await;
     let advice = format!(
-        "incompatible version: member {other:x} runs a release of etcd in Rust before 1.0.2; \
-         upgrade that member to 1.0.2 first"
+        "incompatible version: member {other:x} is older than release 1.0.2; upgrade it to 1.0.2 \
+         first"
     );
     assert_eq!(outdated, (Code::FailedPrecondition, advice));
     let silent = request_vote(&address, &[]).await;

@@ -98,7 +98,7 @@ async fn a_cluster_of_an_earlier_release_is_upgraded_under_load() {
     })
     .await;
     for member in &cluster.members {
-        assert!(!member.has_logged("before 1.0.2"), "{} has refused a peer", member.name);
+        assert!(!member.has_logged("upgrade it to 1.0.2"), "{} has refused a peer", member.name);
     }
     workload.finish(&cluster).await;
 }
