@@ -185,8 +185,9 @@ pub enum DecryptError {
     WrongIdentity { object: String },
     #[error(
         "{object} is encrypted, and no given key opens it: specify the master key with \
-         --encryption-key or --encryption-old-keys. It is {masters}. A key that has replaced it \
-         opens an archive, and a snapshot in one directory with a later snapshot. A backup that was made with --encrypt-to needs --identity instead"
+         --encryption-key or --encryption-old-keys. It is {masters}. A newer master key \
+         also opens an archive. It opens a snapshot if a later snapshot, made with the newer key, \
+         is in the same directory. A backup that was made with --encrypt-to needs --identity instead"
     )]
     NoMasterKey { object: String, masters: String },
     #[error("{object} is damaged: {why}")]

@@ -1,4 +1,4 @@
-//! Where the program's code lies in memory. With it `go tool pprof` turns the addresses in a
+//! Where the program's code lies in memory. With it `pprof` turns the addresses in a
 //! profile of a stripped program into names, given an unstripped copy.
 
 use std::io;

@@ -87,7 +87,7 @@ mod tests {
         assert!(profile.sample.iter().all(|sample| sample.value.len() == 2));
         assert!(!named("perf_signal_handler"), "{:?}", profile.string_table);
 
-        // What `go tool pprof` needs if the program is stripped.
+        // What `pprof` needs if the program is stripped.
         let [program] = &profile.mapping[..] else { panic!("{:?}", profile.mapping) };
         let path = &profile.string_table[usize::try_from(program.filename).unwrap()];
         assert_eq!(std::path::Path::new(path), std::env::current_exe().unwrap());

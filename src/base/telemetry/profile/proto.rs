@@ -1,5 +1,5 @@
 //! Builds the messages of a profile. `pprof::Report::pprof` leaves out addresses and the mapping,
-//! without which `go tool pprof` cannot name the functions of a stripped program.
+//! without which `pprof` cannot name the functions of a stripped program.
 
 use std::collections::HashMap;
 use std::time::UNIX_EPOCH;
