@@ -49,7 +49,7 @@ pub struct Numbering {
     /// The MVCC revision at which the import of the Go etcd's v2 nodes was complete.
     #[prost(int64, tag = "2")]
     pub imported_revision: i64,
-    /// Whether a conversion in place brought the nodes. Releases before 0.11.0 neither set nor read it.
+    /// Whether a conversion in place brought the nodes. The oldest stores lack this field.
     #[prost(bool, tag = "3")]
     pub is_converted: bool,
 }

@@ -79,8 +79,8 @@ settings! {
         /// never block writes, and disarm the NOSPACE alarm once space is free. A file named
         /// compact-near-quota in --pki-dir also enables this.
         pub near_quota: bool = Bool("compact-near-quota", "false") as NEAR_QUOTA;
-        /// Enable --compact-near-quota by default if the cluster was bootstrapped or restored by
-        /// release 0.8.0 or later.
+        /// Enable --compact-near-quota by default if the store records that the cluster was
+        /// bootstrapped or restored.
         pub near_quota_if_new: bool = Bool("compact-near-quota-if-new", "false").hidden();
         /// Maximum number of revisions deleted in one compaction batch. 0 means 1000; a negative
         /// value means no limit.

@@ -183,7 +183,7 @@ impl World {
         Err(Violation::EndlessStart)
     }
 
-    /// Any start may find neither CAs nor a copy, as after a release before 0.12.0.
+    /// Any start may find neither CAs nor a copy, as on volumes from before the copies.
     pub(super) fn check_new_cas(&self, machine: usize) -> Checked {
         let stage = PodStage::Cas(CaFacts { is_overdue: true, ..CaFacts::default() });
         if self.setup == Setup::Pods

@@ -308,7 +308,7 @@ impl Auth {
         changes.put(Space::Auth, REVISION_KEY, &self.revision.to_be_bytes());
     }
 
-    /// Replaces the auth revision. That stays out of the hashes, as releases before 0.12.0 skip it.
+    /// Replaces the auth revision. That stays out of the hashes, because stored hashes omit it.
     pub(crate) fn set_revision(&mut self, revision: u64, changes: &mut Changes) {
         self.revision = revision;
         changes.unhashed_batch().put(Space::Auth, REVISION_KEY, &revision.to_be_bytes());
