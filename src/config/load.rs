@@ -241,7 +241,8 @@ impl Config {
     pub fn log_files(&self) -> Vec<PathBuf> {
         let names = ["default", "stderr", "stdout", "systemd/journal"];
         let outputs = self.log.outputs.iter().filter(|name| !names.contains(&name.as_str()));
-        outputs.map(PathBuf::from).filter(|path| !path.starts_with("/dev")).collect()
+        let is_device = |path: &PathBuf| path.starts_with("/dev") && !path.starts_with("/dev/shm");
+        outputs.map(PathBuf::from).filter(|path| !is_device(path)).collect()
     }
 }
 
