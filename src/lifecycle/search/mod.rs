@@ -38,7 +38,7 @@ use std::fmt;
 
 use events::{Accident, Bounds, Event};
 use properties::{Exception, Violation};
-use world::World;
+use world::{Bug, World};
 
 /// What a search has seen.
 #[derive(Default)]
@@ -51,8 +51,8 @@ struct Outcome {
 }
 
 impl Outcome {
-    fn first_violation(&self) -> Option<Violation> {
-        self.failures.first().map(|failure| failure.violation)
+    fn has(&self, violation: Violation) -> bool {
+        self.failures.iter().any(|failure| failure.violation == violation)
     }
 
     fn report(&self) -> String {
@@ -99,9 +99,20 @@ struct Search {
     struck: BTreeMap<u64, (usize, Event, World)>,
 }
 
-/// Goes on after a violation, so that one fault cannot hide another. A planted bug needs only one story.
+/// Continues after a violation, so that one fault cannot hide another.
 fn search(first: World, bounds: Bounds) -> Outcome {
-    let has_planted_bug = first.bug.is_some();
+    search_until(first, bounds, |_| false)
+}
+
+/// A planted bug may cause several violations, whose order depends on the fingerprints.
+#[track_caller]
+fn assert_causes(bug: Bug, first: &World, bounds: Bounds, expected: Violation) {
+    let planted = World { bug: Some(bug), ..first.clone() };
+    let outcome = search_until(planted, bounds, |outcome| outcome.has(expected));
+    assert!(outcome.has(expected), "{bug:?} causes no {expected:?}:\n{}", outcome.report());
+}
+
+fn search_until(first: World, bounds: Bounds, is_enough: impl Fn(&Outcome) -> bool) -> Outcome {
     let mut search = Search {
         bounds,
         outcome: Outcome::default(),
@@ -110,7 +121,7 @@ fn search(first: World, bounds: Bounds) -> Outcome {
         queue: VecDeque::from([(0, first)]),
         struck: BTreeMap::new(),
     };
-    while !has_planted_bug || search.outcome.failures.is_empty() {
+    while !is_enough(&search.outcome) {
         match search.queue.pop_front() {
             Some((state, world)) => search.expand(state, &world),
             None if search.struck.is_empty() => break,

@@ -12,8 +12,8 @@ use std::time::Instant;
 use super::events::{Accident, Bounds, Event, Grain};
 use super::properties::{Exception, Violation};
 use super::raft::Proposal;
-use super::search;
 use super::world::{Bug, Group, Setup, World};
+use super::{assert_causes, search};
 
 const fn bounds(grain: Grain, max_accidents: usize) -> Bounds {
     Bounds {
@@ -100,9 +100,7 @@ fn the_rules_that_lost_data_or_accused_a_member_are_found_out() {
         (Bug::SurvivorIsNotCompared, &pods, one_accident, Violation::LostWrite),
         (Bug::ClaimsAreNotRead, &lost_record, short, Violation::NewCas),
     ] {
-        let outcome = search(World { bug: Some(bug), ..first.clone() }, bounds);
-        println!("{bug:?}: {}", outcome.report());
-        assert_eq!(outcome.first_violation(), Some(expected), "{bug:?}");
+        assert_causes(bug, first, bounds, expected);
     }
 }
 
@@ -136,8 +134,7 @@ fn each_refusal_of_an_empty_member_prevents_a_loss() {
     ] {
         let short = Bounds { max_steps: 3, ..bounds(Grain::Coarse, first.accidents.len() + 1) };
         assert_eq!(search(first.clone(), short).report(), "");
-        let outcome = search(World { bug: Some(lifted), ..first }, short);
-        assert_eq!(outcome.first_violation(), Some(loss), "{lifted:?}");
+        assert_causes(lifted, &first, short, loss);
     }
 }
 
@@ -323,8 +320,7 @@ fn pods_that_fill_an_emptied_object_without_the_others_are_found_out() {
     ] {
         let short = Bounds { max_steps: 2, ..bounds(Grain::Coarse, first.accidents.len() + 1) };
         assert_eq!(search(first.clone(), short).report(), "");
-        let outcome = search(World { bug: Some(bug), ..first }, short);
-        assert_eq!(outcome.first_violation(), Some(expected), "{bug:?}");
+        assert_causes(bug, &first, short, expected);
     }
 }
 
