@@ -300,7 +300,7 @@ async fn a_disk_without_room_for_another_file_is_a_full_one() {
 /// An exhausted user quota must be handled like a full disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quota_that_is_used_up_is_a_full_disk() {
-    let subject = Subject::new(&[]);
+    let subject = Subject::on_disk();
     if major(stat(subject.home()).unwrap().st_dev) == 0 {
         skip(&format!("{} is on no device", subject.home().display()));
         return;
@@ -323,7 +323,7 @@ async fn a_quota_that_is_used_up_is_a_full_disk() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quota_that_cannot_be_read_is_logged_once() {
-    let subject = Subject::new(&[]);
+    let subject = Subject::on_disk();
     if major(stat(subject.home()).unwrap().st_dev) == 0 {
         skip(&format!("{} is on no device", subject.home().display()));
         return;

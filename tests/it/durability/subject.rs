@@ -45,6 +45,11 @@ impl Subject {
         Self { home: Home::new(), flags }
     }
 
+    /// With its files on a disk, even if `TMPDIR` is in memory.
+    pub(super) fn on_disk() -> Self {
+        Self { home: Home::below("/var/tmp"), flags: Vec::new() }
+    }
+
     pub(super) fn home(&self) -> &Path {
         self.home.dir()
     }
