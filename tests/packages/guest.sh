@@ -3,13 +3,13 @@
 set -euo pipefail
 ended() {
   [ "$1" != 0 ] || return 0
-  echo "FAILED after the last line that says ok"
+  echo "FAILED after the last line that says ok, at: $2"
   journalctl --sync
-  systemctl status --no-pager --full --lines=0 etcd
+  systemctl status --no-pager --full --lines=0 etcd || true
   journalctl --no-pager --lines=25 --output=cat --unit=etcd --unit=etcd-archive --unit=etcd-backup
   journalctl --no-pager --lines=25 --output=cat --unit=etcd-pki --unit=etcd-issuer --unit=etcd-renew
 }
-trap 'ended $?' EXIT
+trap 'ended $? "$BASH_COMMAND"' EXIT
 
 export HOME=/root DEBIAN_FRONTEND=noninteractive
 export ETCDCTL_ENDPOINTS=https://localhost:2379 ETCDCTL_CACERT=/etc/etcd/pki/ca.crt
@@ -200,10 +200,13 @@ UNIT
   ok "the tutorial's unit serves in plaintext, as ever"
   printf '[Socket]\nListenStream=127.0.0.1:2379\nFileDescriptorName=client\n' >/etc/systemd/system/tutorial.socket
   systemctl daemon-reload
+  # A backup would be the first client.
+  systemctl stop etcd-backup.timer etcd-backup
   systemctl start tutorial.socket
   refused systemctl is-active tutorial
   [ "$(plain get --print-value-only foo)" = bar ]
-  systemctl is-active --quiet tutorial
+  # The response may overtake the notification.
+  eventually unit_is tutorial ActiveState active
   systemctl stop tutorial.socket tutorial
   ok "a socket starts it, and the client that came first is answered"
 }
