@@ -2,7 +2,7 @@
 # shellcheck shell=bash
 
 # The modules whose ignored tests the step faults runs.
-long_faults="archive::production cluster::faults durability::damage durability::encrypted durability::faults durability::replay"
+long_faults="archive::production cluster::faults durability::damage durability::encrypted durability::faults"
 # Tests that are processes of other tests, which start them.
 children="discovery::name_server _in_this_process"
 long_searches="with_one_accident with_three_accidents short_lives_of_five"
