@@ -5,7 +5,7 @@
 name: etcd
 
 x-container: &container
-  image: etcd:3.7.5_1.2.0
+  image: etcd:3.7.5_1.3.0
   # Docker Hub's image of this name would not be ours.
   pull_policy: never
   cap_drop: [ALL]

@@ -184,7 +184,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: etcd, etcd-rs/cluster: etcd}
       containers:
         - name: etcd
-          image: etcd:3.7.5_1.2.0
+          image: etcd:3.7.5_1.3.0
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
