@@ -9,7 +9,7 @@ use tokio::task::spawn_blocking;
 use tonic::Status;
 
 use super::activity::Activity;
-use super::{RateLimits, Tracer, errors};
+use super::{OwnMachine, RateLimits, Tracer, errors};
 use etcd_audit::AuditLog;
 use etcd_base::telemetry::metrics::Registry;
 use etcd_base::types::ids::{ClusterId, MemberId, RequestIds};
@@ -63,6 +63,7 @@ pub struct Backend {
     pub certificates_name_users: bool,
     /// Whether clients that use TLS must present a certificate.
     pub verifies_certificates: bool,
+    pub own_machine: Option<OwnMachine>,
     /// Whether `--auto-compaction-retention` is set.
     pub compacts_automatically: bool,
     /// Present only with `--compact-near-quota`.

@@ -4,6 +4,7 @@
 //! Only [`header`] and [`errors`] know the form of etcd's response headers and errors. [`service`]
 //! puts gRPC and HTTP on one port. [`json_gateway`] turns JSON over HTTP into gRPC requests.
 
+mod access;
 mod activity;
 pub mod backend;
 pub mod check;
@@ -24,6 +25,7 @@ mod stall;
 mod tracer;
 mod whole_lines;
 
+pub use access::OwnMachine;
 pub use backend::{Backend, Health};
 pub use rate_limit::RateLimits;
 pub use service::Service;

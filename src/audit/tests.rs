@@ -114,7 +114,8 @@ fn lines_are_bounded_and_no_key_is_left_out() {
         serial: vec![1; 999],
         ..Default::default()
     };
-    let caller = Identity { certificate: Some(certificate.into()), remote: "@".into(), tls: true };
+    let caller =
+        Identity { certificate: Some(certificate.into()), ..Identity::anonymous("@".into(), true) };
     let mut entry = Entry::new(Kind::Write, "grpc", "Txn", Some(caller));
     entry.user = Some(long.as_str().into());
     ["error", "target_user", "role"].iter().for_each(|name| entry.text(name, &long));

@@ -23,7 +23,7 @@ use super::{
     certificates, conversion, declared_auth, hardening, listeners, master_keys, root_password,
     start_log, watchdog,
 };
-use etcd_api::{Backend, Health, RateLimits, Tracer, interim, peer};
+use etcd_api::{Backend, Health, OwnMachine, RateLimits, Tracer, interim, peer};
 use etcd_audit::AuditLog;
 use etcd_base::systemd::Notifier;
 use etcd_base::tasks::Supervisor;
@@ -42,6 +42,7 @@ use etcd_consensus::{self as consensus, Node, PeerIdentity, Settings};
 use etcd_kubernetes::Pod;
 use etcd_lifecycle::origin::Origin;
 use etcd_net::transport::{Credentials, Inherited};
+use etcd_pki::certs::certificates_in;
 use etcd_snapshot::at_rest::BackupKey;
 use etcd_snapshot::attachment_source::AttachmentSource;
 use etcd_state::Reader;
@@ -497,6 +498,7 @@ fn backend(
         passwords: Arc::clone(&parts.access.passwords),
         certificates_name_users: config.client_tls.client_cert_auth,
         verifies_certificates: config.client_tls.verifies_callers(),
+        own_machine: own_machine(config),
         compacts_automatically: config.compaction.retention.is_on(),
         ids: RequestIds::new(identity.member, started),
         pod_urls: parts.pod.map(Pod::replica_urls),
@@ -514,6 +516,11 @@ fn backend(
         snapshots: Arc::new(Semaphore::new(Backend::SNAPSHOTS)),
         measures_snapshots: false.into(),
     })
+}
+
+fn own_machine(config: &Config) -> Option<OwnMachine> {
+    let chain = certificates_in(config.client_tls.cert_file.as_ref()?);
+    OwnMachine::of(&config.member.name, chain.first()?)
 }
 
 /// The exporter flushes its spans itself when the supervisor stops it.

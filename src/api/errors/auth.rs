@@ -1,9 +1,14 @@
 //! Errors about users, roles, passwords and tokens.
 
+use std::sync::LazyLock;
+
 use tonic::Status;
 
 use super::{Refusal, internal, refused};
+use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
+use etcd_base::types::access::Refused;
 use etcd_base::types::phrase::Phrase;
+use etcd_net::transport::Identity;
 use etcd_state::ApplyError;
 use etcd_state::logins::{PasswordError, SignError};
 
@@ -11,6 +16,19 @@ use etcd_state::logins::{PasswordError, SignError};
 /// code `Unknown`.
 pub(crate) fn of_maintenance(error: ApplyError) -> Status {
     Status::unknown(format!("auth: {error}"))
+}
+
+/// The role in the certificate of `client` does not permit a request. The log names the client,
+/// which may hide the error from its operator.
+pub fn of_role(client: Option<&Identity>, refused: Refused) -> Status {
+    static LOG: LazyLock<RateLimitedLog> = LazyLock::new(RateLimitedLog::default);
+    let name = client.and_then(|client| client.certificate.as_deref()).map_or("", |it| it.name());
+    let error = format!("the certificate {name:?} {refused}");
+    LOG.log(|hidden| {
+        let remote = client.map_or("", |client| &client.remote);
+        tracing::warn!(error, "remote-addr" = remote, hidden, "refused a request");
+    });
+    Status::permission_denied(format!("etcdserver: permission denied: {error}"))
 }
 
 /// A token that was never issued, or has expired.

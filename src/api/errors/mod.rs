@@ -16,7 +16,7 @@ use tonic::Status;
 
 pub(crate) use activity::*;
 pub use audit::*;
-pub(crate) use auth::*;
+pub use auth::*;
 pub(crate) use consensus::*;
 pub use state::*;
 

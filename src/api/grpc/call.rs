@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use futures::{Stream, TryStreamExt};
 use http::{HeaderValue, Response};
 use prost::Message;
@@ -25,10 +25,12 @@ use super::meter::Meter;
 use super::rate_limit::StreamPace;
 use crate::errors;
 use crate::rate_limit::Limited;
+use etcd_base::types::access::Refused;
+use etcd_base::types::certificate::CertificateRole;
 use etcd_base::types::method::{Guard, Method, Source};
 use etcd_net::transport::{Account, Charge};
-use etcd_state::Demand;
 use etcd_state::v2::SERVED_HEADER;
+use etcd_state::{ApplyError, Demand};
 
 /// An admitted call: its request messages and its context.
 pub(super) struct Call {
@@ -227,23 +229,58 @@ impl CallContext {
         }
     }
 
-    /// Rejects callers who lack the login or the role that the method's [`Guard`] requires.
+    /// Rejects callers whose certificate or user may not call the method.
     async fn guard(&self) -> Result<(), Status> {
+        let backend = &self.shared.backend;
         let method = self.meter.method;
+        let holder = self.credentials.holder();
+        let mut is_auth_enabled = backend.reader.is_auth_enabled();
+        if holder.decide(backend, method.least_role(), is_auth_enabled).is_err() {
+            // This member may lag behind a join, or behind the enabling of auth. And a health check
+            // takes the refusal of its read as proof of a quorum.
+            Box::pin(backend.linear.read_index()).await.map_err(errors::of_linear)?;
+            is_auth_enabled = backend.reader.is_auth_enabled();
+        }
+        if is_auth_enabled {
+            self.check_role(true)?;
+            is_auth_enabled = self.check_user().await?;
+        }
+        if is_auth_enabled { Ok(()) } else { self.check_role(false) }
+    }
+
+    fn check_role(&self, is_auth_enabled: bool) -> Result<(), Status> {
+        let method = self.meter.method;
+        let holder = self.credentials.holder();
+        match holder.decide(&self.shared.backend, method.least_role(), is_auth_enabled) {
+            Ok(_) => Ok(()),
+            // The Go etcdctl's health check passes only with etcd's own text.
+            Err(Refused::Role { .. }) if method == Method::Range => {
+                Err(errors::of_apply(ApplyError::PermissionDenied))
+            }
+            Err(refused) => Err(holder.error(refused)),
+        }
+    }
+
+    /// Rejects callers who lack the login or the role that the method's [`Guard`] requires. Returns
+    /// whether auth was still enabled at that check.
+    async fn check_user(&self) -> Result<bool, Status> {
+        let method = self.meter.method;
+        let has_role = self.credentials.connection().is_some_and(|it| it.role.is_some());
         let demand = match method.guard() {
-            Guard::Open | Guard::PerKey => return Ok(()),
+            // The check of the log entry would pass if auth were disabled before it is applied.
+            Guard::PerKey if has_role && method.least_role() == CertificateRole::Administrator => {
+                Demand::Administer
+            }
+            Guard::Open | Guard::PerKey => return Ok(true),
             Guard::User => Demand::Authenticated,
             Guard::Root | Guard::RootRaw => method.role().map_or(Demand::Administer, Demand::Role),
         };
-        if !self.shared.backend.reader.is_auth_enabled() {
-            return Ok(());
-        }
         let is_raw = method.guard() == Guard::RootRaw;
         let invalid = |own| if is_raw { errors::invalid_maintenance_token() } else { own };
         let refused = if is_raw { errors::of_maintenance } else { errors::of_apply };
         let backend = &self.shared.backend;
         let caller = self.credentials.resolve(backend).await.map_err(invalid)?;
-        backend.reader.authorize(&caller, demand).map_err(refused)
+        Ok(backend.reader.auth_for(&caller, demand).map_err(refused)?.is_enabled())
     }
 
     fn finish(mut self, result: Result<Encoded, Status>) -> Response<Body> {
@@ -281,7 +318,8 @@ impl CallContext {
         S: Stream<Item = Result<Y, Status>> + Send + Unpin + 'static,
     {
         let source = source.map_ok(Y::into_parts);
-        let ending = ending(Arc::clone(&self.shared), self.meter.method, self.options);
+        let of_machine = self.credentials.holder().may_leave().then(|| self.credentials.clone());
+        let ending = ending(Arc::clone(&self.shared), self.meter.method, self.options, of_machine);
         let memory = StreamMemory::new(self.account, self.charge);
         let pace = StreamPace::new(self.shared, self.meter.method, self.credentials);
         respond(Body::Stream(Box::pin(Messages::new(source, self.meter, memory, pace, ending))))
@@ -289,8 +327,16 @@ impl CallContext {
 }
 
 /// Resolves when a stream must end: its deadline has passed, it requires a leader and there is
-/// none, this member is corrupt, or the server stops.
-fn ending(shared: Arc<Shared>, method: Method, options: CallOptions) -> BoxFuture<'static, Status> {
+/// none, this member is corrupt, the machine of its client has left the cluster, or the server stops.
+fn ending(
+    shared: Arc<Shared>,
+    method: Method,
+    options: CallOptions,
+    of_machine: Option<CallCredentials>,
+) -> BoxFuture<'static, Status> {
+    // Boxed, so that the streams of applications do not grow.
+    let departure =
+        of_machine.map(|client| Box::pin(departure(Arc::clone(&shared), method, client)));
     Box::pin(async move {
         let leader_lost = wait_until_set(options.needs_leader, shared.leaderless.clone());
         let corrupt = wait_until_set(method.source() == Source::Data, shared.corrupt.clone());
@@ -298,9 +344,21 @@ fn ending(shared: Arc<Shared>, method: Method, options: CallOptions) -> BoxFutur
             status = options.deadline.passed() => status,
             () = leader_lost => errors::no_leader(),
             () = corrupt => errors::corrupt(),
+            Some(status) = OptionFuture::from(departure) => status,
             () = shared.serving.stopped() => errors::stopped(),
         }
     })
+}
+
+/// Resolves when a change of the members has ended the client's right to call `method`.
+async fn departure(shared: Arc<Shared>, method: Method, client: CallCredentials) -> Status {
+    let mut changes = shared.members.clone();
+    while changes.changed().await.is_ok() {
+        if let Err(status) = client.holder().check(&shared.backend, method.least_role()) {
+            return status;
+        }
+    }
+    std::future::pending().await
 }
 
 /// Resolves once `flag` is true; never if `enabled` is false or the sender is gone.

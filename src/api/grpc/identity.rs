@@ -1,7 +1,7 @@
 //! Identifies and authorizes the caller.
 //!
-//! As in etcd, a token takes precedence over the client certificate, and both are ignored while
-//! auth is disabled.
+//! As in etcd, a token takes precedence over the client certificate, and neither names a user while
+//! auth is disabled. The role in a certificate of the built-in CAs counts in both cases.
 //!
 //! [`CertificateInfo::user`] is the name of a certificate, and [`CallCredentials::caller`] the user
 //! of a call. Permissions, limits and the audit log take both from there, and a proxy asks for the
@@ -18,9 +18,11 @@ use tonic::Status;
 use super::record::CallRecord;
 use super::spans::CallTrace;
 use super::{Reply, Shared};
+use crate::access::Client;
 use crate::backend::Backend;
 use crate::errors;
-use etcd_base::types::certificate::{CertificateInfo, GATEWAY_MARK};
+use etcd_base::types::access::Permitted;
+use etcd_base::types::certificate::{CertificateInfo, CertificateRole, GATEWAY_MARK};
 use etcd_base::types::hex::hex;
 use etcd_base::types::hosts::site;
 use etcd_consensus::{ReadError, epoch_of};
@@ -54,6 +56,19 @@ impl CallCredentials {
     /// The certificate, if it may identify the user.
     fn certificate(&self) -> Option<&CertificateInfo> {
         self.connection.as_ref().filter(|_| !self.is_from_gateway)?.certificate.as_deref()
+    }
+
+    /// The client, for the checks of its certificate's role.
+    pub(super) fn holder(&self) -> Client<'_> {
+        Client { connection: self.connection.as_ref(), is_forwarded: self.is_from_gateway }
+    }
+
+    /// The caller, if its certificate makes it an administrator.
+    fn administrator(&self, backend: &Backend) -> Option<Caller> {
+        let permitted = self.holder().decide(backend, CertificateRole::Administrator, false);
+        let certificate =
+            self.certificate().filter(|_| permitted == Ok(Permitted::AsAdministrator));
+        Some(Caller::Administrator(certificate?.user().into()))
     }
 
     /// Who calls. A stream keeps its user after the token has expired.
@@ -108,7 +123,7 @@ impl CallCredentials {
 
     /// The user for the audit log, also if the call ended before any permission check.
     pub(super) fn user(&self, backend: &Backend) -> Option<Arc<str>> {
-        self.identified().cloned().or_else(|| self.caller(backend).ok()?.name().cloned())
+        self.identified().cloned().or_else(|| user_of(&self.caller(backend).ok()?, backend))
     }
 
     /// Adds [`USER_HEADER`] to the response.
@@ -133,7 +148,8 @@ impl CallCredentials {
     /// not applied yet.
     fn caller(&self, backend: &Backend) -> Result<Caller, Unknown> {
         if !backend.reader.is_auth_enabled() {
-            return Ok(Caller::Nobody);
+            // Auth may be enabled before the request is applied.
+            return Ok(self.administrator(backend).unwrap_or(Caller::Nobody));
         }
         let caller = match (&self.token, self.certificate()) {
             (Some(token), _) => {
@@ -153,6 +169,9 @@ impl CallCredentials {
                     }
                     TokenOwner::Issued(_) | TokenOwner::Unknown => return Err(Unknown::Invalid),
                 }
+            }
+            (None, Some(_)) if let Some(administrator) = self.administrator(backend) => {
+                administrator
             }
             (None, Some(certificate)) if backend.certificates_name_users => {
                 // A certificate identifies the user anew on every call, so its auth revision is
@@ -209,14 +228,23 @@ impl CallCredentials {
         demand: Demand<'_>,
     ) -> Result<Admitted, Status> {
         let backend = &shared.backend;
-        if !backend.reader.is_auth_enabled() {
+        let is_auth_enabled = backend.reader.is_auth_enabled();
+        let caller = self.resolve(backend).await?;
+        if caller.is_unrestricted() {
+            return Ok(Admitted::Administrator);
+        }
+        if !is_auth_enabled {
             return Ok(Admitted::AuthDisabled);
         }
-        let caller = self.resolve(backend).await?;
         let auth = backend.reader.auth_for(&caller, demand).map_err(errors::of_apply)?;
         // Use the auth store's revision: a caller identified by a certificate has none.
         Ok(Admitted::At(caller.name().map(|_| auth.revision())))
     }
+}
+
+/// The name under which a caller is audited and limited; none while auth is disabled.
+pub(super) fn user_of(caller: &Caller, backend: &Backend) -> Option<Arc<str>> {
+    caller.name().filter(|_| backend.reader.is_auth_enabled()).cloned()
 }
 
 /// The user behind a long-running call that may outlive its auth token. The user is identified
@@ -235,7 +263,7 @@ impl LongLivedCaller {
         &self.credentials
     }
 
-    /// The user that [`Self::admit`] has identified.
+    /// The user that [`Self::admit`] has identified. An administrator is none.
     pub(super) fn name(&self) -> Option<Arc<str>> {
         self.name.clone()
     }
@@ -246,6 +274,8 @@ impl LongLivedCaller {
         backend: &Backend,
         demand: Demand<'_>,
     ) -> Result<(), Status> {
+        // The caller's machine may have left the cluster meanwhile.
+        self.credentials.holder().check(backend, CertificateRole::Application)?;
         if !backend.reader.is_auth_enabled() {
             return Ok(());
         }
@@ -254,7 +284,7 @@ impl LongLivedCaller {
             None => self.credentials.resolve(backend).await?,
         };
         backend.reader.authorize(&caller, demand).map_err(errors::of_apply)?;
-        self.name = caller.name().cloned();
+        self.name = caller.name().filter(|_| !caller.is_unrestricted()).cloned();
         Ok(())
     }
 }
@@ -276,6 +306,7 @@ fn invalid() -> Status {
 /// The result of a permission check, to be rechecked after the read.
 #[must_use]
 pub(super) enum Admitted {
+    Administrator,
     AuthDisabled,
     /// The auth revision of the check; `None` for an anonymous caller that needed no permission.
     At(Option<u64>),
@@ -291,7 +322,7 @@ impl Admitted {
             Self::At(Some(revision)) if auth.revision() != *revision => {
                 Err(errors::auth_old_revision())
             }
-            Self::AuthDisabled | Self::At(_) => Ok(()),
+            Self::Administrator | Self::AuthDisabled | Self::At(_) => Ok(()),
         }
     }
 }

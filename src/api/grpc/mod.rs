@@ -66,6 +66,7 @@ use etcd_base::types::method::{Kind, Method, ServedBy, Source};
 use etcd_config::MetricsMode;
 use etcd_net::transport::{Account, Memory};
 use etcd_snapshot::export::WITHOUT_KEYS;
+use etcd_state::membership::Members;
 
 /// Streams that require a leader end after this many consecutive checks without one, an election
 /// timeout apart, as in etcd.
@@ -91,6 +92,8 @@ struct Shared {
     leaderless: channel::Receiver<bool>,
     /// True while a CORRUPT alarm names this member.
     corrupt: channel::Receiver<bool>,
+    /// Changes when the members do.
+    members: channel::Receiver<Arc<Members>>,
     serving: Stop,
 }
 
@@ -105,10 +108,11 @@ impl Grpc {
     pub fn start(backend: Arc<Backend>, supervisor: &Supervisor) -> Self {
         let (lost, leaderless) = channel::channel(false);
         let (corruption, corrupt) = channel::channel(false);
+        let (listed, members) = channel::channel(backend.reader.members());
         supervisor.spawn("stream-watch", Stage::Serving, {
             let backend = Arc::clone(&backend);
             let stop = supervisor.stop_token(Stage::Serving);
-            async move { monitor_member(&backend, &lost, &corruption, &stop).await }
+            async move { monitor_member(&backend, &lost, &corruption, &listed, &stop).await }
         });
         let is_extensive = backend.settings.metrics == MetricsMode::Extensive;
         let metrics = Metrics::new(&backend.registry, is_extensive);
@@ -123,6 +127,7 @@ impl Grpc {
             walks: usage::Walks::new(),
             leaderless,
             corrupt,
+            members,
             serving,
         };
         Self { shared: Arc::new(shared) }
@@ -152,6 +157,10 @@ impl Grpc {
         let account: Account =
             head.extensions.remove().unwrap_or_else(|| Memory::default().account());
         let admitted = self.admit(method, options, &head.headers).and_then(|encoding| {
+            // The other kinds of calls are checked once their request has arrived.
+            if method.kind() == Kind::BidiStream {
+                credentials.holder().check(backend, method.least_role())?;
+            }
             Ok((encoding, account.charge_call(CALL_BYTES).map_err(errors::memory_full)?))
         });
         let (encoding, charge) = match admitted {
@@ -330,11 +339,13 @@ fn route(method: Method, call: Call) -> Reply {
     }
 }
 
-/// Notifies open streams when the cluster has lost its leader or this member is corrupt.
+/// Notifies open streams when the cluster has lost its leader, this member is corrupt, or the members
+/// have changed.
 async fn monitor_member(
     backend: &Backend,
     lost: &channel::Sender<bool>,
     corruption: &channel::Sender<bool>,
+    listed: &channel::Sender<Arc<Members>>,
     stop: &Stop,
 ) {
     let pause = backend.settings.election_timeout.max(Duration::from_millis(10));
@@ -346,5 +357,7 @@ async fn monitor_member(
         lost.send_if_modified(|lost| std::mem::replace(lost, long) != long);
         let corrupt = backend.is_corrupt();
         corruption.send_if_modified(|corruption| std::mem::replace(corruption, corrupt) != corrupt);
+        let members = backend.reader.members();
+        listed.send_if_modified(|listed| !Arc::ptr_eq(&std::mem::replace(listed, members), listed));
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tonic::Status;
 
 use super::Shared;
-use super::identity::CallCredentials;
+use super::identity::{CallCredentials, user_of};
 use crate::backend::Backend;
 use crate::{check, errors};
 use etcd_cluster::maintenance::raise_no_space;
@@ -28,7 +28,10 @@ pub(super) async fn propose(
     if let Some(trace) = credentials.trace() {
         trace.event("Receive raft result");
     }
-    check_prefix_quotas(backend, &outcome, caller.name().map_or("", AsRef::as_ref))?;
+    if !outcome.exceeded.is_empty() {
+        let user = user_of(&caller, backend);
+        check_prefix_quotas(backend, &outcome, user.as_deref().unwrap_or_default())?;
+    }
     Ok(outcome)
 }
 

@@ -97,7 +97,7 @@ mod tests {
         let refused = |tls| {
             let mut request = Request::new(Body::empty());
             request.headers_mut().insert(HOST, HeaderValue::from_static("rebound"));
-            let caller = Identity { certificate: None, remote: Arc::from("@"), tls };
+            let caller = Identity::anonymous(Arc::from("@"), tls);
             request.extensions_mut().insert(caller);
             check_host(&whitelist, &request).is_err()
         };

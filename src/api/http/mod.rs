@@ -7,6 +7,7 @@ mod health;
 mod metrics;
 pub mod pprof;
 pub mod respond;
+pub mod roles;
 pub mod v2;
 mod vars;
 
@@ -39,13 +40,22 @@ pub fn client_router(backend: &Arc<Backend>, more: Router) -> Router {
         router = router.merge(pprof::router());
     }
     let gate = middleware::from_fn_with_state(Arc::clone(backend), cross_origin::gate);
-    audit::around(router.fallback(respond::not_found_for).layer(gate), backend)
+    audit::around(by_role(router, backend).layer(gate), backend)
 }
 
 /// The routes of a standalone discovery service: its directories and `/health`.
 pub fn discovery_router(backend: &Arc<Backend>, discovery: Router) -> Router {
     let health = health::Health::new(Arc::clone(backend));
-    audit::around(discovery.merge(health.router()).fallback(respond::not_found_for), backend)
+    audit::around(by_role(discovery.merge(health.router()), backend), backend)
+}
+
+/// Serves of `router` what the role in a client's certificate permits.
+fn by_role(router: Router, backend: &Arc<Backend>) -> Router {
+    let router = router.fallback(respond::not_found_for);
+    if !backend.verifies_certificates {
+        return router;
+    }
+    router.layer(middleware::from_fn_with_state(Arc::clone(backend), roles::gate))
 }
 
 /// The routes of `--listen-metrics-urls`: metrics and health checks, without CORS or host checks.

@@ -2,23 +2,26 @@
 
 use axum::http::header::{HOST, ORIGIN};
 use axum::http::request::Parts;
+use axum::http::{HeaderMap, Uri};
 
 use etcd_base::types::certificate::GATEWAY_MARK;
 use etcd_net::transport::Identity;
 
-/// True if the certificate names a user, as over gRPC. A browser presents its certificate for any
-/// page, so a cross-origin request needs a token whatever `--cors` allows. So does one that a proxy
-/// has forwarded.
+/// True if the certificate names a user, as over gRPC.
 pub(super) fn is_by_certificate(request: &Parts) -> bool {
     let identity = request.extensions.get::<Identity>();
     identity.is_some_and(|identity| !identity.certificate_name().is_empty())
-        && !request.headers.contains_key(GATEWAY_MARK)
-        && !is_cross_origin(request)
+        && !is_forwarded(&request.uri, &request.headers)
 }
 
-fn is_cross_origin(request: &Parts) -> bool {
-    let headers = &request.headers;
-    let authority = request.uri.authority().map(|authority| authority.as_str().as_bytes());
+/// Whether the certificate is that of a proxy, or of a browser, which presents it for any page. A
+/// cross-origin request therefore needs a token whatever `--cors` allows.
+pub(crate) fn is_forwarded(uri: &Uri, headers: &HeaderMap) -> bool {
+    headers.contains_key(GATEWAY_MARK) || is_cross_origin(uri, headers)
+}
+
+fn is_cross_origin(uri: &Uri, headers: &HeaderMap) -> bool {
+    let authority = uri.authority().map(|authority| authority.as_str().as_bytes());
     let host = authority.or_else(|| headers.get(HOST).map(|host| host.as_bytes()));
     let is_own = |origin: &[u8]| {
         let hosts = origin.strip_prefix(b"https://").zip(host);

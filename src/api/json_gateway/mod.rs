@@ -30,6 +30,7 @@ use tokio::time::timeout;
 use tonic::Status;
 
 pub use error::refuse;
+pub(crate) use login::is_forwarded;
 use request_stream::RequestStream;
 use response::JsonBody;
 use schema::Method;

@@ -68,7 +68,7 @@ impl EtcdError {
             Self::UserNotFound => AtEnd("user name not found"),
             Self::UserExists => AtEnd("user name already exists"),
             Self::RoleExists => AtEnd("role name already exists"),
-            Self::PermissionDenied => AtEnd("permission denied"),
+            Self::PermissionDenied => Anywhere("permission denied"),
             Self::OldAuthRevision => AtEnd("revision of auth store is old"),
             Self::NoLeader => Anywhere("no leader"),
             Self::LeaderChanged => Anywhere("leader changed"),

@@ -2,6 +2,7 @@
 //! each. A new method needs a row here, a handler in `api/grpc` and a decoder in the fuzz target;
 //! the compiler enforces all three.
 
+use super::certificate::CertificateRole;
 use super::roles;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,7 +110,7 @@ pub enum KeysIn {
 }
 
 macro_rules! methods {
-    ($($method:ident: $service:literal $name:literal $kind:ident $guard:ident $audit:ident
+    ($($method:ident: $service:literal $name:literal $kind:ident $role:ident $guard:ident $audit:ident
        $source:ident $served_by:ident $repeat:ident $decoded:ident $changes:ident $keys:ident;)*) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[expect(missing_docs, reason = "the names are those of the services")]
@@ -143,6 +144,13 @@ macro_rules! methods {
             pub const fn kind(self) -> Kind {
                 match self {
                     $(Self::$method => Kind::$kind,)*
+                }
+            }
+
+            /// The least role of a certificate that may call the method while auth is disabled.
+            pub const fn least_role(self) -> CertificateRole {
+                match self {
+                    $(Self::$method => CertificateRole::$role,)*
                 }
             }
 
@@ -198,68 +206,68 @@ macro_rules! methods {
 }
 
 methods! {
-    // method             service                     name                    kind         guard   audit  source served  repeat    decoded changes keys in
-    Range:                "etcdserverpb.KV"           "Range"                 Unary        PerKey  Silent Data   Learner Always    Flat    Nothing Both;
-    RangeStream:          "etcdserverpb.KV"           "RangeStream"           ServerStream PerKey  Silent Data   Voter   Always    Flat    Nothing Both;
-    Put:                  "etcdserverpb.KV"           "Put"                   Unary        PerKey  Silent Other  Voter   IfRefused Flat    Keys    Both;
-    DeleteRange:          "etcdserverpb.KV"           "DeleteRange"           Unary        PerKey  Silent Other  Voter   IfRefused Flat    Keys    Both;
-    Txn:                  "etcdserverpb.KV"           "Txn"                   Unary        PerKey  Silent Data   Voter   IfRefused Txn     Keys    Both;
-    Compact:              "etcdserverpb.KV"           "Compact"               Unary        Root    Silent Other  Voter   IfRefused Flat    AnyRead Neither;
-    Watch:                "etcdserverpb.Watch"        "Watch"                 BidiStream   PerKey  Silent Data   Voter   Stream    Flat    Nothing Both;
-    LeaseGrant:           "etcdserverpb.Lease"        "LeaseGrant"            Unary        User    Silent Other  Voter   Always    Flat    Other   Neither;
-    LeaseRevoke:          "etcdserverpb.Lease"        "LeaseRevoke"           Unary        User    Silent Other  Voter   Always    Flat    AnyRead Neither;
-    LeaseKeepAlive:       "etcdserverpb.Lease"        "LeaseKeepAlive"        BidiStream   PerKey  Silent Other  Voter   Stream    Flat    Other   Neither;
-    LeaseTimeToLive:      "etcdserverpb.Lease"        "LeaseTimeToLive"       Unary        User    Silent Data   Voter   Always    Flat    Nothing Response;
-    LeaseLeases:          "etcdserverpb.Lease"        "LeaseLeases"           Unary        User    Silent Data   Voter   Always    Flat    Nothing Neither;
-    MemberAdd:            "etcdserverpb.Cluster"      "MemberAdd"             Unary        Root    Logged Other  Voter   IfRefused Texts   Other   Neither;
-    MemberRemove:         "etcdserverpb.Cluster"      "MemberRemove"          Unary        Root    Logged Other  Voter   IfRefused Flat    Other   Neither;
-    MemberUpdate:         "etcdserverpb.Cluster"      "MemberUpdate"          Unary        Root    Logged Other  Voter   IfRefused Texts   Other   Neither;
-    MemberList:           "etcdserverpb.Cluster"      "MemberList"            Unary        User    Silent Other  Voter   Always    Flat    Nothing Neither;
-    MemberPromote:        "etcdserverpb.Cluster"      "MemberPromote"         Unary        Root    Logged Other  Voter   IfRefused Flat    Other   Neither;
-    Alarm:                "etcdserverpb.Maintenance"  "Alarm"                 Unary        User    Silent Other  Voter   Always    Flat    Other   Neither;
-    Status:               "etcdserverpb.Maintenance"  "Status"                Unary        User    Silent Other  Learner Always    Flat    Nothing Neither;
-    Defragment:           "etcdserverpb.Maintenance"  "Defragment"            Unary        RootRaw Logged Other  Voter   IfRefused Flat    Other   Neither;
-    Hash:                 "etcdserverpb.Maintenance"  "Hash"                  Unary        RootRaw Silent Other  Voter   Always    Flat    Nothing Neither;
-    HashKv:               "etcdserverpb.Maintenance"  "HashKV"                Unary        RootRaw Silent Other  Voter   Always    Flat    Nothing Neither;
-    Snapshot:             "etcdserverpb.Maintenance"  "Snapshot"              ServerStream RootRaw Logged Data   Learner Always    Flat    Nothing Neither;
-    MoveLeader:           "etcdserverpb.Maintenance"  "MoveLeader"            Unary        Root    Logged Other  Voter   Always    Flat    Other   Neither;
-    Downgrade:            "etcdserverpb.Maintenance"  "Downgrade"             Unary        Root    Logged Other  Voter   IfRefused Flat    Other   Neither;
-    AuthEnable:           "etcdserverpb.Auth"         "AuthEnable"            Unary        PerKey  Logged Other  Voter   IfRefused Flat    AnyRead Neither;
-    AuthDisable:          "etcdserverpb.Auth"         "AuthDisable"           Unary        PerKey  Logged Other  Voter   IfRefused Flat    AnyRead Neither;
-    AuthStatus:           "etcdserverpb.Auth"         "AuthStatus"            Unary        Open    Silent Other  Voter   Always    Flat    Nothing Neither;
-    Authenticate:         "etcdserverpb.Auth"         "Authenticate"          Unary        Open    Silent Other  Voter   IfRefused Flat    Nothing Neither;
-    UserAdd:              "etcdserverpb.Auth"         "UserAdd"               Unary        PerKey  Logged Other  Voter   IfRefused Flat    Other   Neither;
-    UserGet:              "etcdserverpb.Auth"         "UserGet"               Unary        PerKey  Silent Other  Voter   Always    Flat    Nothing Neither;
-    UserList:             "etcdserverpb.Auth"         "UserList"              Unary        PerKey  Silent Other  Voter   Always    Flat    Nothing Neither;
-    UserDelete:           "etcdserverpb.Auth"         "UserDelete"            Unary        PerKey  Logged Other  Voter   IfRefused Flat    AnyRead Neither;
-    UserChangePassword:   "etcdserverpb.Auth"         "UserChangePassword"    Unary        PerKey  Logged Other  Voter   IfRefused Flat    AnyRead Neither;
-    UserGrantRole:        "etcdserverpb.Auth"         "UserGrantRole"         Unary        PerKey  Logged Other  Voter   IfRefused Flat    AnyRead Neither;
-    UserRevokeRole:       "etcdserverpb.Auth"         "UserRevokeRole"        Unary        PerKey  Logged Other  Voter   IfRefused Flat    AnyRead Neither;
-    RoleAdd:              "etcdserverpb.Auth"         "RoleAdd"               Unary        PerKey  Logged Other  Voter   IfRefused Flat    Other   Neither;
-    RoleGet:              "etcdserverpb.Auth"         "RoleGet"               Unary        PerKey  Silent Other  Voter   Always    Flat    Nothing Neither;
-    RoleList:             "etcdserverpb.Auth"         "RoleList"              Unary        PerKey  Silent Other  Voter   Always    Flat    Nothing Neither;
-    RoleDelete:           "etcdserverpb.Auth"         "RoleDelete"            Unary        PerKey  Logged Other  Voter   IfRefused Flat    AnyRead Neither;
-    RoleGrantPermission:  "etcdserverpb.Auth"         "RoleGrantPermission"   Unary        PerKey  Logged Other  Voter   IfRefused Flat    AnyRead Neither;
-    RoleRevokePermission: "etcdserverpb.Auth"         "RoleRevokePermission"  Unary        PerKey  Logged Other  Voter   IfRefused Flat    AnyRead Neither;
-    MemberReplace:        "members.Members"           "Replace"               Unary        Root    Logged Other  Voter   IfRefused Texts   Other   Neither;
-    Lock:                 "v3lockpb.Lock"             "Lock"                  Unary        PerKey  Silent Data   Voter   IfRefused Flat    AnyRead Both;
-    Unlock:               "v3lockpb.Lock"             "Unlock"                Unary        PerKey  Silent Other  Voter   IfRefused Flat    AnyRead Request;
-    Campaign:             "v3electionpb.Election"     "Campaign"              Unary        PerKey  Silent Data   Voter   IfRefused Flat    AnyRead Both;
-    Proclaim:             "v3electionpb.Election"     "Proclaim"              Unary        PerKey  Silent Other  Voter   IfRefused Flat    AnyRead Request;
-    Leader:               "v3electionpb.Election"     "Leader"                Unary        PerKey  Silent Data   Voter   Always    Flat    Nothing Both;
-    Observe:              "v3electionpb.Election"     "Observe"               ServerStream PerKey  Silent Data   Voter   Stream    Flat    Nothing Both;
-    Resign:               "v3electionpb.Election"     "Resign"                Unary        PerKey  Silent Other  Voter   IfRefused Flat    AnyRead Request;
-    HealthCheck:          "grpc.health.v1.Health"     "Check"                 Unary        Open    Silent Other  Voter   IfRefused Flat    Nothing Neither;
-    HealthWatch:          "grpc.health.v1.Health"     "Watch"                 ServerStream Open    Silent Other  Voter   Stream    Flat    Nothing Neither;
-    Usage:                "load.Load"                 "Usage"                 Unary        User    Silent Data   Learner Always    Flat    Nothing Both;
-    List:                 "load.Load"                 "List"                  Unary        User    Silent Data   Learner Always    Flat    Nothing Both;
-    Activity:             "load.Load"                 "Activity"              ServerStream Root    Silent Other  Learner Always    Flat    Nothing Cluster;
-    Progress:             "load.Load"                 "Progress"              BidiStream   Root    Silent Other  Voter   Stream    Flat    Nothing Cluster;
-    LimitSet:             "load.Load"                 "LimitSet"              Unary        Root    Logged Other  Voter   IfRefused Flat    Other   Cluster;
-    LimitDelete:          "load.Load"                 "LimitDelete"           Unary        Root    Logged Other  Voter   IfRefused Flat    Other   Cluster;
-    LimitList:            "load.Load"                 "LimitList"             Unary        Root    Silent Other  Voter   Always    Flat    Nothing Cluster;
-    MemberEncryption:     "members.Members"           "Encryption"            Unary        Open    Silent Other  Learner Always    Flat    Nothing Neither;
-    RecordBackup:         "members.Members"           "RecordBackup"          Unary        Root    Logged Other  Learner Always    Flat    Other   Cluster;
+    // method             service                     name                    kind         least role    guard   audit  source served  repeat    decoded changes keys in
+    Range:                "etcdserverpb.KV"           "Range"                 Unary        Application   PerKey  Silent Data   Learner Always    Flat    Nothing Both;
+    RangeStream:          "etcdserverpb.KV"           "RangeStream"           ServerStream Application   PerKey  Silent Data   Voter   Always    Flat    Nothing Both;
+    Put:                  "etcdserverpb.KV"           "Put"                   Unary        Application   PerKey  Silent Other  Voter   IfRefused Flat    Keys    Both;
+    DeleteRange:          "etcdserverpb.KV"           "DeleteRange"           Unary        Application   PerKey  Silent Other  Voter   IfRefused Flat    Keys    Both;
+    Txn:                  "etcdserverpb.KV"           "Txn"                   Unary        Application   PerKey  Silent Data   Voter   IfRefused Txn     Keys    Both;
+    Compact:              "etcdserverpb.KV"           "Compact"               Unary        Application   Root    Silent Other  Voter   IfRefused Flat    AnyRead Neither;
+    Watch:                "etcdserverpb.Watch"        "Watch"                 BidiStream   Application   PerKey  Silent Data   Voter   Stream    Flat    Nothing Both;
+    LeaseGrant:           "etcdserverpb.Lease"        "LeaseGrant"            Unary        Application   User    Silent Other  Voter   Always    Flat    Other   Neither;
+    LeaseRevoke:          "etcdserverpb.Lease"        "LeaseRevoke"           Unary        Application   User    Silent Other  Voter   Always    Flat    AnyRead Neither;
+    LeaseKeepAlive:       "etcdserverpb.Lease"        "LeaseKeepAlive"        BidiStream   Application   PerKey  Silent Other  Voter   Stream    Flat    Other   Neither;
+    LeaseTimeToLive:      "etcdserverpb.Lease"        "LeaseTimeToLive"       Unary        Application   User    Silent Data   Voter   Always    Flat    Nothing Response;
+    LeaseLeases:          "etcdserverpb.Lease"        "LeaseLeases"           Unary        Application   User    Silent Data   Voter   Always    Flat    Nothing Neither;
+    MemberAdd:            "etcdserverpb.Cluster"      "MemberAdd"             Unary        Administrator Root    Logged Other  Voter   IfRefused Texts   Other   Neither;
+    MemberRemove:         "etcdserverpb.Cluster"      "MemberRemove"          Unary        Administrator Root    Logged Other  Voter   IfRefused Flat    Other   Neither;
+    MemberUpdate:         "etcdserverpb.Cluster"      "MemberUpdate"          Unary        Administrator Root    Logged Other  Voter   IfRefused Texts   Other   Neither;
+    MemberList:           "etcdserverpb.Cluster"      "MemberList"            Unary        Monitor       User    Silent Other  Voter   Always    Flat    Nothing Neither;
+    MemberPromote:        "etcdserverpb.Cluster"      "MemberPromote"         Unary        Administrator Root    Logged Other  Voter   IfRefused Flat    Other   Neither;
+    Alarm:                "etcdserverpb.Maintenance"  "Alarm"                 Unary        Monitor       User    Silent Other  Voter   Always    Flat    Other   Neither;
+    Status:               "etcdserverpb.Maintenance"  "Status"                Unary        Monitor       User    Silent Other  Learner Always    Flat    Nothing Neither;
+    Defragment:           "etcdserverpb.Maintenance"  "Defragment"            Unary        Application   RootRaw Logged Other  Voter   IfRefused Flat    Other   Neither;
+    Hash:                 "etcdserverpb.Maintenance"  "Hash"                  Unary        Application   RootRaw Silent Other  Voter   Always    Flat    Nothing Neither;
+    HashKv:               "etcdserverpb.Maintenance"  "HashKV"                Unary        Application   RootRaw Silent Other  Voter   Always    Flat    Nothing Neither;
+    Snapshot:             "etcdserverpb.Maintenance"  "Snapshot"              ServerStream Application   RootRaw Logged Data   Learner Always    Flat    Nothing Neither;
+    MoveLeader:           "etcdserverpb.Maintenance"  "MoveLeader"            Unary        Administrator Root    Logged Other  Voter   Always    Flat    Other   Neither;
+    Downgrade:            "etcdserverpb.Maintenance"  "Downgrade"             Unary        Administrator Root    Logged Other  Voter   IfRefused Flat    Other   Neither;
+    AuthEnable:           "etcdserverpb.Auth"         "AuthEnable"            Unary        Administrator PerKey  Logged Other  Voter   IfRefused Flat    AnyRead Neither;
+    AuthDisable:          "etcdserverpb.Auth"         "AuthDisable"           Unary        Administrator PerKey  Logged Other  Voter   IfRefused Flat    AnyRead Neither;
+    AuthStatus:           "etcdserverpb.Auth"         "AuthStatus"            Unary        Monitor       Open    Silent Other  Voter   Always    Flat    Nothing Neither;
+    Authenticate:         "etcdserverpb.Auth"         "Authenticate"          Unary        Application   Open    Silent Other  Voter   IfRefused Flat    Nothing Neither;
+    UserAdd:              "etcdserverpb.Auth"         "UserAdd"               Unary        Administrator PerKey  Logged Other  Voter   IfRefused Flat    Other   Neither;
+    UserGet:              "etcdserverpb.Auth"         "UserGet"               Unary        Application   PerKey  Silent Other  Voter   Always    Flat    Nothing Neither;
+    UserList:             "etcdserverpb.Auth"         "UserList"              Unary        Application   PerKey  Silent Other  Voter   Always    Flat    Nothing Neither;
+    UserDelete:           "etcdserverpb.Auth"         "UserDelete"            Unary        Administrator PerKey  Logged Other  Voter   IfRefused Flat    AnyRead Neither;
+    UserChangePassword:   "etcdserverpb.Auth"         "UserChangePassword"    Unary        Administrator PerKey  Logged Other  Voter   IfRefused Flat    AnyRead Neither;
+    UserGrantRole:        "etcdserverpb.Auth"         "UserGrantRole"         Unary        Administrator PerKey  Logged Other  Voter   IfRefused Flat    AnyRead Neither;
+    UserRevokeRole:       "etcdserverpb.Auth"         "UserRevokeRole"        Unary        Administrator PerKey  Logged Other  Voter   IfRefused Flat    AnyRead Neither;
+    RoleAdd:              "etcdserverpb.Auth"         "RoleAdd"               Unary        Administrator PerKey  Logged Other  Voter   IfRefused Flat    Other   Neither;
+    RoleGet:              "etcdserverpb.Auth"         "RoleGet"               Unary        Application   PerKey  Silent Other  Voter   Always    Flat    Nothing Neither;
+    RoleList:             "etcdserverpb.Auth"         "RoleList"              Unary        Application   PerKey  Silent Other  Voter   Always    Flat    Nothing Neither;
+    RoleDelete:           "etcdserverpb.Auth"         "RoleDelete"            Unary        Administrator PerKey  Logged Other  Voter   IfRefused Flat    AnyRead Neither;
+    RoleGrantPermission:  "etcdserverpb.Auth"         "RoleGrantPermission"   Unary        Administrator PerKey  Logged Other  Voter   IfRefused Flat    AnyRead Neither;
+    RoleRevokePermission: "etcdserverpb.Auth"         "RoleRevokePermission"  Unary        Administrator PerKey  Logged Other  Voter   IfRefused Flat    AnyRead Neither;
+    MemberReplace:        "members.Members"           "Replace"               Unary        Administrator Root    Logged Other  Voter   IfRefused Texts   Other   Neither;
+    Lock:                 "v3lockpb.Lock"             "Lock"                  Unary        Application   PerKey  Silent Data   Voter   IfRefused Flat    AnyRead Both;
+    Unlock:               "v3lockpb.Lock"             "Unlock"                Unary        Application   PerKey  Silent Other  Voter   IfRefused Flat    AnyRead Request;
+    Campaign:             "v3electionpb.Election"     "Campaign"              Unary        Application   PerKey  Silent Data   Voter   IfRefused Flat    AnyRead Both;
+    Proclaim:             "v3electionpb.Election"     "Proclaim"              Unary        Application   PerKey  Silent Other  Voter   IfRefused Flat    AnyRead Request;
+    Leader:               "v3electionpb.Election"     "Leader"                Unary        Application   PerKey  Silent Data   Voter   Always    Flat    Nothing Both;
+    Observe:              "v3electionpb.Election"     "Observe"               ServerStream Application   PerKey  Silent Data   Voter   Stream    Flat    Nothing Both;
+    Resign:               "v3electionpb.Election"     "Resign"                Unary        Application   PerKey  Silent Other  Voter   IfRefused Flat    AnyRead Request;
+    HealthCheck:          "grpc.health.v1.Health"     "Check"                 Unary        Monitor       Open    Silent Other  Voter   IfRefused Flat    Nothing Neither;
+    HealthWatch:          "grpc.health.v1.Health"     "Watch"                 ServerStream Monitor       Open    Silent Other  Voter   Stream    Flat    Nothing Neither;
+    Usage:                "load.Load"                 "Usage"                 Unary        Application   User    Silent Data   Learner Always    Flat    Nothing Both;
+    List:                 "load.Load"                 "List"                  Unary        Application   User    Silent Data   Learner Always    Flat    Nothing Both;
+    Activity:             "load.Load"                 "Activity"              ServerStream Application   Root    Silent Other  Learner Always    Flat    Nothing Cluster;
+    Progress:             "load.Load"                 "Progress"              BidiStream   Application   Root    Silent Other  Voter   Stream    Flat    Nothing Cluster;
+    LimitSet:             "load.Load"                 "LimitSet"              Unary        Administrator Root    Logged Other  Voter   IfRefused Flat    Other   Cluster;
+    LimitDelete:          "load.Load"                 "LimitDelete"           Unary        Administrator Root    Logged Other  Voter   IfRefused Flat    Other   Cluster;
+    LimitList:            "load.Load"                 "LimitList"             Unary        Application   Root    Silent Other  Voter   Always    Flat    Nothing Cluster;
+    MemberEncryption:     "members.Members"           "Encryption"            Unary        Monitor       Open    Silent Other  Learner Always    Flat    Nothing Neither;
+    RecordBackup:         "members.Members"           "RecordBackup"          Unary        Application   Root    Logged Other  Learner Always    Flat    Other   Cluster;
 }
 
 impl Method {

@@ -3,6 +3,7 @@
 //! The formats of certificates and keys (`certificate`, `der`, `keys`, `pem` and `signatures`) are
 //! here, and not in `pki`, because TLS in `net` and the login tokens in `state` need them too.
 
+pub mod access;
 pub mod byte_size;
 pub mod certificate;
 pub mod clock;

@@ -115,8 +115,10 @@ impl Proposal {
     /// How many requests count toward the backlog at which clients are refused. Revocations of
     /// expired leases do not: they come in bursts, which the leader paces and no client can slow down.
     pub(crate) fn backlog(&self) -> u64 {
-        let is_expiry =
-            |request: &Request| request.internal && matches!(request.op, Some(Op::LeaseRevoke(_)));
+        let is_expiry = |request: &Request| {
+            let is_of_member = request.internal && request.user.is_empty();
+            is_of_member && matches!(request.op, Some(Op::LeaseRevoke(_)))
+        };
         self.batch.requests.iter().filter(|request| !is_expiry(request)).count() as u64
     }
 }

@@ -129,7 +129,7 @@ pub(super) async fn negotiate(
         )),
         _ => {
             let protocol = by_first_bytes(&stream);
-            let identity = Identity { certificate: None, remote, tls: false };
+            let identity = Identity::anonymous(remote, false);
             let admission = transition.map(|_| Admission::OldWay("in plaintext".to_owned()));
             Ok(Ready { stream, protocol, identity, admission, group: None })
         }
@@ -203,7 +203,8 @@ async fn encrypt(
     if peer.voucher == Voucher::OldCa && !credentials.passes_on_old_certificates() {
         certificate = None;
     }
-    let identity = Identity { certificate, remote, tls: true };
+    let role = peer.role.filter(|_| peer.voucher == Voucher::TrustedCa);
+    let identity = Identity { certificate, role, remote, tls: true };
     let negotiated = tls.get_ref().1.alpn_protocol().map(<[u8]>::to_vec);
     let (least, by_alpn) = match negotiated.as_deref() {
         Some(b"h2") => (0, Some(Protocol::Http2)),

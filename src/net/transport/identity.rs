@@ -2,19 +2,26 @@
 
 use std::sync::Arc;
 
-use etcd_base::types::certificate::CertificateInfo;
+use etcd_base::types::certificate::{CertificateInfo, CertificateRole};
 
 /// What is known about the client of a connection; every request carries it in its extensions.
 #[derive(Clone, Debug)]
 pub struct Identity {
     /// The verified client certificate; `None` without mutual TLS.
     pub certificate: Option<Arc<CertificateInfo>>,
+    /// The role in that certificate; `None` unless a built-in CA has signed it.
+    pub role: Option<CertificateRole>,
     /// The peer's address; `@` for an unnamed Unix socket, as Go prints it.
     pub remote: Arc<str>,
     pub tls: bool,
 }
 
 impl Identity {
+    /// A client without a certificate.
+    pub fn anonymous(remote: Arc<str>, tls: bool) -> Self {
+        Self { certificate: None, role: None, remote, tls }
+    }
+
     /// The name in the certificate; empty without one.
     pub fn certificate_name(&self) -> &str {
         self.certificate.as_deref().map_or("", CertificateInfo::user)
@@ -68,7 +75,7 @@ mod tests {
         for (remote, address) in
             [("10.0.0.1:80", "10.0.0.1"), ("[fe80::1]:80", "fe80::1"), ("@", "@"), ("/a1", "/a1")]
         {
-            let identity = Identity { certificate: None, remote: remote.into(), tls: false };
+            let identity = Identity::anonymous(remote.into(), false);
             assert_eq!(identity.address(), address);
         }
     }

@@ -166,7 +166,7 @@ fn start<S, B>(
 {
     let pool = &shared.serving.limits.connections;
     let Some(slot) = pool.try_take() else {
-        let reporter = shared.reporter(Identity { certificate: None, remote, tls: false });
+        let reporter = shared.reporter(Identity::anonymous(remote, false));
         let limit = format!("too many connections are open, the limit is {}", pool.size);
         return reporter.closed(Closure::Connections, &limit);
     };
@@ -304,7 +304,7 @@ impl<S> Shared<S> {
             return;
         }
         if rejected.reason == "timeout" {
-            let client = Identity { certificate: None, remote: remote.into(), tls: false };
+            let client = Identity::anonymous(remote.into(), false);
             self.reporter(client).closed(Closure::Handshake, &rejected.error);
         }
         // A timeout on a plaintext port is not a TLS handshake failure.

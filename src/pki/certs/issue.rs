@@ -10,7 +10,7 @@ use time::OffsetDateTime;
 
 use super::key::{KeyType, Secret};
 use super::{CertError, CertificateInfo};
-use etcd_base::types::certificate::name_of;
+use etcd_base::types::certificate::{CertificateRole, name_of};
 use etcd_base::types::hash::sha1;
 use etcd_base::types::schedule;
 
@@ -80,6 +80,21 @@ impl Leaf {
     /// The certificate's common name, or else its first SAN.
     pub fn name(&self) -> &str {
         name_of(&self.common_name, &self.hosts)
+    }
+
+    /// `None` unless this is a client.
+    pub fn role(&self) -> Option<CertificateRole> {
+        let is_client = self.purpose == Purpose::Client;
+        is_client.then(|| CertificateRole::of(&self.common_name, &self.hosts))
+    }
+
+    /// The same leaf with the SAN of its role, which the renewal of an older certificate lacks.
+    pub fn with_stated_role(&self) -> Self {
+        let mut leaf = self.clone();
+        leaf.hosts.extend(
+            self.role().map(CertificateRole::mark).filter(|mark| !self.hosts.contains(mark)),
+        );
+        leaf
     }
 
     pub(super) fn params(&self, key: &impl PublicKeyData) -> Result<CertificateParams, CertError> {

@@ -49,7 +49,7 @@ pub(crate) fn authorize(
     caller: &Caller,
     demand: Demand<'_>,
 ) -> Result<(), ApplyError> {
-    if !auth.is_enabled() || *caller == Caller::Member {
+    if !auth.is_enabled() || caller.is_unrestricted() {
         return Ok(());
     }
     let mut checker =
@@ -68,7 +68,7 @@ pub(crate) fn authorize(
         }
         Demand::Authenticated => match caller {
             Caller::Nobody => Err(ApplyError::UserEmpty),
-            Caller::Member | Caller::User { .. } => Ok(()),
+            Caller::Member | Caller::Administrator(_) | Caller::User { .. } => Ok(()),
         },
         Demand::SeeUser(name) => {
             let own = caller.name().is_some_and(|caller| caller.as_ref() == name);

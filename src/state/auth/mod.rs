@@ -26,6 +26,9 @@ pub const ROOT: &str = "root";
 pub enum Caller {
     /// A cluster member acting for itself, with all permissions.
     Member,
+    /// The holder of an administrator's certificate with this name, who needs no user. The log
+    /// records it as a [`Self::Member`], so no user or role takes part when it is applied.
+    Administrator(Arc<str>),
     /// Not logged in: no token and no usable client certificate.
     Nobody,
     /// A named user, which need not exist in the auth store.
@@ -53,6 +56,10 @@ impl Caller {
     pub fn sign(&self, request: &mut Request) {
         match self {
             Self::Member => request.internal = true,
+            Self::Administrator(name) => {
+                request.internal = true;
+                name.as_ref().clone_into(&mut request.user);
+            }
             Self::Nobody => {}
             Self::User { name, revision } => {
                 name.as_ref().clone_into(&mut request.user);
@@ -61,9 +68,14 @@ impl Caller {
         }
     }
 
+    /// Whether the caller may do everything, whatever the users and roles are.
+    pub fn is_unrestricted(&self) -> bool {
+        matches!(self, Self::Member | Self::Administrator(_))
+    }
+
     pub fn name(&self) -> Option<&Arc<str>> {
         match self {
-            Self::User { name, .. } => Some(name),
+            Self::User { name, .. } | Self::Administrator(name) => Some(name),
             Self::Member | Self::Nobody => None,
         }
     }
@@ -71,7 +83,7 @@ impl Caller {
     pub fn revision(&self) -> Option<u64> {
         match self {
             Self::User { revision, .. } => Some(*revision),
-            Self::Member | Self::Nobody => None,
+            Self::Member | Self::Administrator(_) | Self::Nobody => None,
         }
     }
 }

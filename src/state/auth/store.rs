@@ -132,7 +132,7 @@ impl Auth {
     /// Checks that the caller is a member or has the root role.
     pub(crate) fn check_root(&self, caller: &Caller) -> Result<(), ApplyError> {
         let name = match caller {
-            Caller::Member => return Ok(()),
+            Caller::Member | Caller::Administrator(_) => return Ok(()),
             Caller::User { name, .. } if !name.is_empty() => name,
             Caller::User { .. } | Caller::Nobody => return Err(ApplyError::UserEmpty),
         };
@@ -144,7 +144,7 @@ impl Auth {
     /// change to users or roles.
     pub(crate) fn key_access(&self, caller: &Caller) -> Result<KeyAccess<'_>, ApplyError> {
         let (name, revision) = match caller {
-            Caller::Member => return Ok(KeyAccess::All),
+            Caller::Member | Caller::Administrator(_) => return Ok(KeyAccess::All),
             Caller::Nobody => return Err(ApplyError::UserEmpty),
             Caller::User { name, revision } => (name, *revision),
         };

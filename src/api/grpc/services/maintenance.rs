@@ -11,6 +11,7 @@ use crate::grpc::Shared;
 use crate::grpc::identity::CallCredentials;
 use crate::grpc::propose::{decide, mismatch};
 use crate::{errors, header};
+use etcd_base::types::certificate::CertificateRole;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::hash::sha256;
 use etcd_base::types::hex::hex;
@@ -153,10 +154,14 @@ pub(crate) async fn alarm(
     if AlarmAction::try_from(request.action).is_err() {
         return Err(errors::unknown_alarm_action(request.action));
     }
+    let raises = request.action == AlarmAction::Activate as i32;
     if request.action != AlarmAction::Get as i32 {
+        // To disarm an alarm is ordinary maintenance, but to raise one stops the other clients.
+        let needed =
+            if raises { CertificateRole::Administrator } else { CertificateRole::Application };
+        credentials.holder().check(&shared.backend, needed)?;
         credentials.admit(&shared, Demand::Administer).await?.recheck(&shared.backend)?;
     }
-    let raises = request.action == AlarmAction::Activate as i32;
     if raises && shared.backend.reader.alarms().list(AlarmType::None).len() >= MAX_ALARMS {
         return Err(errors::too_many_alarms(MAX_ALARMS));
     }

@@ -174,7 +174,7 @@ impl WatchCall {
         let _span = self.credentials.trace().map(|trace| trace.watch(request));
         match admitted {
             Ok(Caller::User { name, .. }) => self.stream.set_user(name),
-            Ok(Caller::Member | Caller::Nobody) => {}
+            Ok(Caller::Member | Caller::Administrator(_) | Caller::Nobody) => {}
             Err(refused) => {
                 self.stream.refuse(errors::as_go_prints(&refused));
                 return Ok(());

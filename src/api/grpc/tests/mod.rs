@@ -179,6 +179,7 @@ fn backend(running: &Running, health: watch::Receiver<Health>) -> Backend {
         crl_exchange: crl_exchange(running),
         provider: Provider::Simple(running.reader.tokens()),
         passwords: Passwords::new(4),
+        own_machine: None,
         certificates_name_users: false,
         verifies_certificates: false,
         compacts_automatically: false,

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{Extensions, HeaderMap, StatusCode};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
 use serde_json::json;
@@ -13,7 +14,9 @@ use serde_json::json;
 use super::cluster::V2Member;
 use crate::backend::Backend;
 use crate::errors;
-use crate::http::respond;
+use crate::http::{respond, roles};
+use etcd_base::types::access::Permitted;
+use etcd_base::types::certificate::CertificateRole;
 use etcd_base::types::go_formats::nil_as_empty;
 use etcd_base::types::ids::MemberId;
 use etcd_base::types::url::Url;
@@ -32,13 +35,12 @@ impl IntoResponse for Refusal {
 
 pub(super) async fn add(
     State(backend): State<Arc<Backend>>,
-    extensions: Extensions,
-    headers: HeaderMap,
+    request: Parts,
     body: Bytes,
 ) -> Result<Response, Refusal> {
-    let peer_urls = peer_urls(&headers, &body)?;
+    let peer_urls = peer_urls(&request.headers, &body)?;
     let added = Change::Add { peer_urls: peer_urls.clone(), is_learner: false };
-    let id = change(&backend, &extensions, added, "").await?;
+    let id = change(&backend, &request, added, "").await?;
     let member = Member { id: id.0, peer_ur_ls: peer_urls, ..Member::default() };
     Ok((StatusCode::CREATED, respond::json_line(&V2Member::from(member))).into_response())
 }
@@ -46,40 +48,40 @@ pub(super) async fn add(
 pub(super) async fn update(
     State(backend): State<Arc<Backend>>,
     Path(id): Path<String>,
-    extensions: Extensions,
-    headers: HeaderMap,
+    request: Parts,
     body: Bytes,
 ) -> Result<StatusCode, Refusal> {
-    let updated = Change::Update { id: member_id(&id)?, peer_urls: peer_urls(&headers, &body)? };
-    change(&backend, &extensions, updated, &id).await.map(|_| StatusCode::NO_CONTENT)
+    let updated =
+        Change::Update { id: member_id(&id)?, peer_urls: peer_urls(&request.headers, &body)? };
+    change(&backend, &request, updated, &id).await.map(|_| StatusCode::NO_CONTENT)
 }
 
 pub(super) async fn remove(
     State(backend): State<Arc<Backend>>,
     Path(id): Path<String>,
-    extensions: Extensions,
+    request: Parts,
 ) -> Result<StatusCode, Refusal> {
     let member = member_id(&id)?;
     if backend.reader.members().is_removed(member) {
         return Err(Refusal(StatusCode::GONE, format!("Member permanently removed: {id}")));
     }
-    change(&backend, &extensions, Change::Remove(member), &id).await.map(|_| StatusCode::NO_CONTENT)
+    change(&backend, &request, Change::Remove(member), &id).await.map(|_| StatusCode::NO_CONTENT)
 }
 
 /// Changes the membership and writes the audit log line. `id` is the member ID as the request
 /// spells it.
 async fn change(
     backend: &Backend,
-    extensions: &Extensions,
+    request: &Parts,
     change: Change,
     id: &str,
 ) -> Result<MemberId, Refusal> {
     let described = format!("{change:?}");
-    let changed = match check_unguarded(backend).await {
+    let changed = match check_permitted(backend, request).await {
         Ok(()) => backend.node.changes().change(change).await.map_err(|error| refusal(error, id)),
         Err(refusal) => Err(refusal),
     };
-    let caller = extensions.get::<Identity>();
+    let caller = request.extensions.get::<Identity>();
     let certificate = caller.and_then(|caller| caller.certificate.as_deref());
     tracing::info!(
         logger = "audit",
@@ -97,10 +99,16 @@ async fn change(
     Ok(changed)
 }
 
-/// v2 requests have no user, so they cannot change members while auth is enabled, as in etcd.
-async fn check_unguarded(backend: &Backend) -> Result<(), Refusal> {
+/// v2 requests have no user, so while auth is enabled only an administrator can change members.
+async fn check_permitted(backend: &Backend, request: &Parts) -> Result<(), Refusal> {
     backend.linear.read_index().await.map_err(|error| failed(&errors::of_linear(error)))?;
-    if backend.reader.is_auth_enabled() {
+    let is_auth_enabled = backend.reader.is_auth_enabled();
+    let client = roles::client(&request.uri, &request.headers, &request.extensions);
+    let permitted = client.decide(backend, CertificateRole::Administrator, is_auth_enabled);
+    let permitted = permitted.map_err(|refused| {
+        Refusal(StatusCode::FORBIDDEN, client.error(refused).message().to_owned())
+    })?;
+    if is_auth_enabled && permitted == Permitted::AsUser {
         let why = "authentication is enabled, so the v2 API cannot change the membership: use the v3 \
              API as root";
         return Err(Refusal(StatusCode::UNAUTHORIZED, why.to_owned()));

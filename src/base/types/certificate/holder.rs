@@ -14,7 +14,7 @@ use crate::types::hex::hex;
 /// impersonate the issuer with a certificate from the same root. RFC 2606 reserves `.invalid`, so
 /// the name never resolves.
 pub const ISSUER_NAME: &str = "issuer.etcd.invalid";
-/// The common name of the issuer's client certificate, and so its etcd user name.
+/// The common name of the issuer's client certificate.
 pub const ISSUER_USER: &str = "etcd-issuer";
 /// The common name of the administrator's certificate that each member has.
 pub const ADMIN: &str = "admin";

@@ -2,6 +2,7 @@
 
 mod holder;
 mod inspect;
+mod role;
 
 use std::net::IpAddr;
 
@@ -17,6 +18,9 @@ pub use self::holder::{
     named_entry,
 };
 pub use self::inspect::{InvalidCertificate, member_mark, name_of};
+pub use self::role::{
+    CLIENT_CA_NAME, CertificateRole, PEER_CA_NAME, ROLE_DOMAIN, ROOT_CA_NAME, is_issuing_ca_name,
+};
 use super::clock::rfc3339;
 use super::hosts::{SERVER_URI, name_matches};
 

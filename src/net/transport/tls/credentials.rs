@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::sync::watch;
 
+use super::built_in::roots_beside;
 use super::chain::ChainVerifier;
 use super::crl::{self, ListRefused, RevocationList, Signed};
 use super::distrust::{Connected, ConnectedGuard};
@@ -368,7 +369,8 @@ impl Credentials {
 }
 
 fn stamp_of(tls: &Tls) -> Stamp {
-    Stamp::take(tls.files().cloned().chain(shared_list::files_of(tls)))
+    let roots = tls.trusted_ca_file.as_deref().map(roots_beside);
+    Stamp::take(tls.files().cloned().chain(shared_list::files_of(tls)).chain(roots))
 }
 
 fn publishable(material: &Material, tls: &Tls, generation: u64) -> Result<Live, TlsError> {

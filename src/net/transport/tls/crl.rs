@@ -17,7 +17,7 @@ use x509_parser::revocation_list::CertificateRevocationList;
 use super::{pem, shared_list};
 use crate::transport::error::TlsError;
 use etcd_base::files::{self, Access, Replacement};
-use etcd_base::types::certificate::without_leading_zeros;
+use etcd_base::types::certificate::{is_issuing_ca_name, without_leading_zeros};
 use etcd_base::types::hex::hex;
 use etcd_base::types::pem::{CRL, encode};
 use etcd_base::types::signatures::{FIPS, signed_by};
@@ -28,8 +28,6 @@ use etcd_base::types::tls_settings::Tls;
 pub const MAX_LIST_BYTES: usize = 3 << 20;
 
 const WHAT: &str = "revocation list";
-/// How the common names of the issuing CAs of `etcd cert` begin.
-const OWN_CAS: [&str; 2] = ["etcd client CA ", "etcd peer CA "];
 
 /// A CRL number of any size: its length and its big-endian bytes without leading zeros, so that the
 /// derived order is numeric.
@@ -88,7 +86,7 @@ impl RevocationList {
         let entries = parsed.iter_revoked_certificates();
         let ca = parsed.issuer().iter_common_name().find_map(|name| name.as_str().ok());
         Ok(Self {
-            is_permanent: ca.is_some_and(|ca| OWN_CAS.iter().any(|own| ca.starts_with(own))),
+            is_permanent: ca.is_some_and(is_issuing_ca_name),
             issuer_key_id: signer(&parsed),
             number: parsed.crl_number().map(|number| Number::of(&number.to_bytes_be())),
             serials: entries

@@ -13,6 +13,7 @@ use rustls::version::TLS13;
 use rustls::{ClientConfig, NamedGroup, ServerConfig, SupportedProtocolVersion};
 use zeroize::Zeroize;
 
+use super::built_in::BuiltInCas;
 use super::chain::{ChainVerifier, Normalized, Roots};
 use super::crl::{self, RevocationList, Revocations, Signed};
 use super::file_expiry;
@@ -41,6 +42,7 @@ pub struct Material {
     trusted: Option<Arc<Roots>>,
     /// The subjects of the trusted CAs, for error messages.
     trusted_names: String,
+    built_in: Arc<BuiltInCas>,
     rules: Rules,
     lists: Arc<Signed>,
     provider: Arc<CryptoProvider>,
@@ -102,11 +104,13 @@ impl Material {
             Some(path) => system_roots::names(path)?,
             None => "the system's CAs".to_owned(),
         };
+        let built_in = tls.trusted_ca_file.as_deref().map(BuiltInCas::load).transpose()?;
         let mut material = Self {
             pair,
             dialling_pair,
             trusted,
             trusted_names,
+            built_in: Arc::new(built_in.unwrap_or_default()),
             rules,
             lists: signed.into(),
             provider,
@@ -225,7 +229,8 @@ impl Material {
         let chain = self.verifier()?;
         let rules = self.rules.clone();
         let trusted = self.trusted_names.clone();
-        Some(Arc::new(ClientVerifier { chain, rules, trusted }))
+        let built_in = Arc::clone(&self.built_in);
+        Some(Arc::new(ClientVerifier { chain, rules, built_in, trusted }))
     }
 
     /// What the port used before a transition, unless that has reached `end`.

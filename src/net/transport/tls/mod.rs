@@ -1,5 +1,6 @@
 //! TLS on rustls: certificate files and their reloading, verification, revocation and diagnostics.
 
+mod built_in;
 pub(super) mod certificate_errors;
 pub(super) mod chain;
 pub(super) mod client_expiry;

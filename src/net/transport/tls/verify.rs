@@ -12,9 +12,10 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
+use super::built_in::BuiltInCas;
 use super::chain::Normalized;
 use super::server_name::{is_for, original};
-use etcd_base::types::certificate::CertificateInfo;
+use etcd_base::types::certificate::{CertificateInfo, CertificateRole};
 use etcd_base::types::hex::hex;
 use etcd_base::types::hosts::SERVER_URI;
 
@@ -31,6 +32,7 @@ pub(crate) struct Presented {
     /// Why we refused the client certificate; `None` if the rustls error says it all.
     pub(crate) refusal: Option<String>,
     pub(crate) voucher: Voucher,
+    pub(crate) role: Option<CertificateRole>,
 }
 
 /// Who vouches for a certificate that was accepted. Only a transition has others than the trusted CAs.
@@ -164,6 +166,7 @@ pub(crate) use delegate_signature_checks;
 pub(crate) struct ClientVerifier {
     pub(crate) chain: Arc<dyn ClientCertVerifier>,
     pub(crate) rules: Rules,
+    pub(crate) built_in: Arc<BuiltInCas>,
     /// The subjects of the trusted CAs, for error messages.
     pub(crate) trusted: String,
 }
@@ -200,7 +203,7 @@ impl ClientCertVerifier for ClientVerifier {
         let own = CertificateInfo::parse(leaf).ok().map(Arc::new);
         let is_server =
             own.as_ref().is_some_and(|own| own.uris.iter().any(|uri| uri == SERVER_URI));
-        note(|peer| peer.certificate = own);
+        note(|peer| peer.certificate.clone_from(&own));
         let verified = self.chain.verify_client_cert(leaf, intermediates, now);
         if let Err(Error::InvalidCertificate(CertificateError::UnknownIssuer)) = &verified {
             self.report_issuers(leaf);
@@ -215,6 +218,7 @@ impl ClientCertVerifier for ClientVerifier {
         }
         let presented: Vec<_> = std::iter::once(leaf).chain(intermediates).collect();
         self.rules.check(&presented)?;
+        note(|peer| peer.role = own.and_then(|own| self.built_in.role_of(&own, intermediates)));
         Ok(verified)
     }
 

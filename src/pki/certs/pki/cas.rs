@@ -8,6 +8,8 @@ use crate::certs::issue::Validity;
 use crate::certs::store::{New, read, write_all};
 use crate::certs::{Ca, CertError, CertificateInfo, Key};
 use etcd_base::files::Resolved;
+pub(super) use etcd_base::types::certificate::ROOT_CA_NAME as ROOT_NAME;
+use etcd_base::types::certificate::{CLIENT_CA_NAME, PEER_CA_NAME};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lifetimes {
@@ -24,14 +26,15 @@ impl Default for Lifetimes {
     }
 }
 
-pub(super) const ROOT_NAME: &str = "etcd root CA";
-
 pub(super) fn root_name(key: &Key) -> String {
     format!("{ROOT_NAME} {}", key.mark())
 }
 
 pub(super) fn issuing_name(side: Side, mark: &str) -> String {
-    format!("etcd {} CA {mark}", side.as_str())
+    match side {
+        Side::Client => format!("{CLIENT_CA_NAME}{mark}"),
+        Side::Peer => format!("{PEER_CA_NAME}{mark}"),
+    }
 }
 
 impl Pki {

@@ -23,8 +23,10 @@ pub(crate) fn renewal_marks(info: &CertificateInfo) -> Vec<String> {
 
 impl Pki {
     /// `leaf` with a holder, unless it has one as a renewal. A new holder is not among those that
-    /// earlier revocations have cut off. Requests with the same `key` get the same holder.
+    /// earlier revocations have cut off. Requests with the same `key` get the same holder. A client
+    /// also gets its role stated.
     pub(super) fn with_holder(&self, leaf: &Leaf, key: &[u8]) -> Result<Leaf, CertError> {
+        let leaf = &leaf.with_stated_role();
         if leaf.hosts.iter().any(|host| host.ends_with(HOLDER_DOMAIN)) {
             return Ok(leaf.clone());
         }

@@ -1,0 +1,78 @@
+//! Asks [`decide`] about the client of a request to this member.
+
+use tonic::Status;
+
+use crate::{Backend, errors};
+use etcd_base::types::access::{Holder, Permitted, Refused, decide};
+use etcd_base::types::certificate::{CertificateInfo, CertificateRole, member_mark};
+use etcd_net::transport::Identity;
+
+/// Shows that certificates have the names of this cluster's members, so that one with another name
+/// belongs to a machine that has left. Where an operator has chosen the names, that does not follow.
+pub struct OwnMachine {
+    mark: String,
+}
+
+impl OwnMachine {
+    /// `None` unless the server's certificate was made for the machine of the member `name`.
+    pub fn of(name: &str, server: &CertificateInfo) -> Option<Self> {
+        let mark = member_mark(name);
+        (server.is_tied_to_member() && server.is_of_member(&mark)).then_some(Self { mark })
+    }
+}
+
+/// The connection of a request, and whether its client only passes the request on.
+#[derive(Clone, Copy)]
+pub(crate) struct Client<'a> {
+    pub(crate) connection: Option<&'a Identity>,
+    pub(crate) is_forwarded: bool,
+}
+
+impl Client<'_> {
+    pub(crate) fn decide(
+        self,
+        backend: &Backend,
+        needed: CertificateRole,
+        is_auth_enabled: bool,
+    ) -> Result<Permitted, Refused> {
+        decide(self.holder(backend), needed, is_auth_enabled)
+    }
+
+    /// Like [`Self::decide`] for the present state, with the error for the client.
+    pub(crate) fn check(
+        self,
+        backend: &Backend,
+        needed: CertificateRole,
+    ) -> Result<Permitted, Status> {
+        let decided = self.decide(backend, needed, backend.reader.is_auth_enabled());
+        decided.map_err(|refused| self.error(refused))
+    }
+
+    pub(crate) fn error(self, refused: Refused) -> Status {
+        errors::of_role(self.connection, refused)
+    }
+
+    /// Whether a change of the members can end this client's rights.
+    pub(crate) fn may_leave(self) -> bool {
+        self.certificate().is_some_and(CertificateInfo::is_tied_to_member)
+    }
+
+    fn certificate(&self) -> Option<&CertificateInfo> {
+        self.connection.filter(|connection| connection.role.is_some())?.certificate.as_deref()
+    }
+
+    fn holder(self, backend: &Backend) -> Option<Holder> {
+        let role = self.connection?.role?;
+        let has_left = self.certificate().is_some_and(|certificate| has_left(backend, certificate));
+        Some(Holder { role, is_forwarded: self.is_forwarded, has_left })
+    }
+}
+
+fn has_left(backend: &Backend, certificate: &CertificateInfo) -> bool {
+    let Some(own) = &backend.own_machine else { return false };
+    // The list of members is built only for the machines of other members.
+    let is_of_other_member =
+        certificate.is_tied_to_member() && !certificate.is_of_member(&own.mark);
+    is_of_other_member
+        && certificate.has_left(backend.members().iter().map(|member| member.name.as_str()))
+}
