@@ -26,6 +26,7 @@ mod offline;
 mod openssl_and_java;
 mod other_member;
 mod output;
+mod permissions;
 mod planted;
 mod policy;
 mod proxy;
