@@ -44,6 +44,7 @@ mod tls_libraries;
 mod tokens;
 mod total_loss;
 mod unattended;
+mod upgrade;
 mod users;
 mod who_can_do_what;
 

@@ -1,0 +1,39 @@
+//! Roles in a cluster that also has a member of 1.0.2, whose programs are in `ETCD_EARLIER_DIR`.
+
+use std::process::Command;
+
+use crate::cert::machines::Machine;
+use crate::support::process::Process;
+use crate::support::wait::eventually;
+
+#[test]
+#[ignore = "needs the programs of an earlier release in ETCD_EARLIER_DIR"]
+fn both_releases_apply_the_requests_of_an_administrator_without_a_user() {
+    let first = Machine::first();
+    let mut second = Machine::new("m2");
+    second.enter("cert join", &first.token("m2", &[])).good();
+    let mut earlier = Command::new(std::env::var("ETCD_EARLIER_DIR").unwrap() + "/etcd");
+    earlier.env_clear().current_dir(second.certs.home.dir()).arg("--config-file=etcd.conf.yml");
+    second.member = Some(Process::start(&mut earlier));
+    first.wait_for_voters(2);
+
+    for line in [
+        "user add root --no-password",
+        "user grant-role root root",
+        "auth enable",
+        "put with-auth 1",
+        "user add shop --no-password",
+        "del k",
+    ] {
+        first.as_admin(line).good();
+    }
+    // That release knows no roles, so there the certificate needs a user.
+    eventually("the earlier release to require a user", || {
+        second.as_admin("get with-auth").stderr.contains("permission denied").then_some(())
+    });
+    first.as_admin("auth disable").good();
+    second.wait_for_value("with-auth", "1");
+    for line in ["get k", "user list", "auth status"] {
+        assert_eq!(second.as_admin(line).good().stdout, first.as_admin(line).good().stdout);
+    }
+}
