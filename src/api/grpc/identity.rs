@@ -21,7 +21,7 @@ use super::{Reply, Shared};
 use crate::access::Client;
 use crate::backend::Backend;
 use crate::errors;
-use etcd_base::types::access::Permitted;
+use etcd_base::types::access::{ADMINISTRATOR_HEADER, Permitted};
 use etcd_base::types::certificate::{CertificateInfo, CertificateRole, GATEWAY_MARK};
 use etcd_base::types::hex::hex;
 use etcd_base::types::hosts::site;
@@ -134,6 +134,16 @@ impl CallCredentials {
             if let Some(name) = name {
                 response.headers_mut().insert(USER_HEADER, name);
             }
+            response
+        })
+    }
+
+    /// Adds [`ADMINISTRATOR_HEADER`] to the response.
+    pub(super) fn confirm_administrator_in(self, reply: Reply, backend: Arc<Backend>) -> Reply {
+        Box::pin(async move {
+            let mut response = reply.await;
+            let verdict = if self.administrator(&backend).is_some() { "true" } else { "false" };
+            response.headers_mut().insert(ADMINISTRATOR_HEADER, HeaderValue::from_static(verdict));
             response
         })
     }

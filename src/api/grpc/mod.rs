@@ -62,6 +62,7 @@ use super::backend::Backend;
 use super::errors;
 use super::metrics::Metrics;
 use etcd_base::tasks::{Stage, Stop, Supervisor};
+use etcd_base::types::access::ADMINISTRATOR_HEADER;
 use etcd_base::types::method::{Kind, Method, ServedBy, Source};
 use etcd_config::MetricsMode;
 use etcd_net::transport::{Account, Memory};
@@ -180,7 +181,8 @@ impl Grpc {
         let auditor = auditor.filter(|_| method.kind() != Kind::BidiStream);
         let limit = self.shared.backend.max_message_bytes();
         let frames = body.into_frames(limit, account.clone()).with_encoding(encoding);
-        let to_name = head.headers.contains_key(USER_HEADER).then(|| credentials.clone());
+        let [to_name, to_confirm] = [USER_HEADER, ADMINISTRATOR_HEADER]
+            .map(|name| head.headers.contains_key(name).then(|| credentials.clone()));
         let context = CallContext {
             shared: Arc::clone(&self.shared),
             meter,
@@ -192,9 +194,10 @@ impl Grpc {
             audit: auditor.map(|auditor| Box::new(auditor.into_call())),
         };
         let reply = route(method, Call { frames, context });
-        match to_name {
-            Some(credentials) => credentials.name_user_in(reply, Arc::clone(backend)),
-            None => reply,
+        match (to_name, to_confirm) {
+            (Some(caller), _) => caller.name_user_in(reply, Arc::clone(backend)),
+            (None, Some(caller)) => caller.confirm_administrator_in(reply, Arc::clone(backend)),
+            (None, None) => reply,
         }
     }
 

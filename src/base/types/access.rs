@@ -3,6 +3,10 @@
 
 use super::certificate::CertificateRole;
 
+/// A call with this metadata gets it back with `true` or `false`: whether the member takes the caller's
+/// certificate for an administrator's. A server that knows no roles does not send it back.
+pub const ADMINISTRATOR_HEADER: &str = "x-etcd-rs-administrator";
+
 /// The client of a request, if a built-in CA has signed its certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Holder {

@@ -24,6 +24,8 @@ use crate::session::client_log::log;
 use crate::session::settings::Settings;
 use etcd_base::args::password::trimmed_token;
 use etcd_base::args::{Flag, Values};
+use etcd_base::types::access::Refused;
+use etcd_base::types::certificate::{CertificateInfo, CertificateRole};
 use etcd_base::types::go_formats::io_error;
 use etcd_base::types::url::mask_logins;
 use etcd_base::types::version::Level;
@@ -36,6 +38,7 @@ use etcd_command::srv_endpoints::discover;
 use etcd_config::Tls;
 use etcd_net::client::{Client, ClientError, Options, parse_endpoints};
 use etcd_net::transport::TlsError;
+use etcd_pki::certs::certificates_in;
 
 pub(crate) use etcd_command::Environment;
 
@@ -129,6 +132,15 @@ impl Session {
         &self.options
     }
 
+    pub(crate) fn certificate_file(&self) -> Option<&Path> {
+        self.options.tls.as_ref()?.cert_file.as_deref()
+    }
+
+    /// The client certificate. Only a member can tell whether the role that it claims counts.
+    pub(crate) fn certificate(&self) -> Option<CertificateInfo> {
+        certificates_in(self.certificate_file()?).into_iter().next()
+    }
+
     /// The options without malformed endpoints, for a command that makes its own clients.
     pub(crate) fn usable_options(&self) -> Options {
         usable(&self.options).0
@@ -202,7 +214,21 @@ impl Session {
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, Failure> {
         let result = self.call(&self.client, call).await;
-        result.map_err(|status| Failure::new(ExitKind::Error, describe(&status)))
+        result.map_err(|status| Failure::new(ExitKind::Error, self.explain(&status)))
+    }
+
+    /// A member refuses a monitor's read without the reason, which this adds.
+    fn explain(&self, status: &Status) -> String {
+        let text = describe(status);
+        let held = CertificateRole::Monitor;
+        let certificate = is_denied_without_reason(status).then(|| self.certificate()).flatten();
+        match certificate.filter(|certificate| certificate.role() == Some(held)) {
+            Some(monitor) => {
+                let refused = Refused::Role { held, needed: CertificateRole::Application };
+                format!("{text}: the certificate {:?} {refused}", monitor.name())
+            }
+            None => text,
+        }
     }
 
     /// Rejects a request larger than `--max-request-bytes`, with grpc-go's error text.
@@ -217,6 +243,12 @@ impl Session {
         log_failed_call(&self.client, &status);
         Err(Failure::new(ExitKind::Error, describe(&status)))
     }
+}
+
+/// Whether this is etcd's own refusal, which a read gets only from a member that has a quorum.
+pub(crate) fn is_denied_without_reason(status: &Status) -> bool {
+    status.code() == tonic::Code::PermissionDenied
+        && status.message() == "etcdserver: permission denied"
 }
 
 /// Runs an async command on a single-threaded tokio runtime.

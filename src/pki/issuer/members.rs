@@ -7,9 +7,8 @@ use std::time::Duration;
 use tonic::Status;
 
 use super::records::{Membership, Record};
-use crate::certs::{Files, ISSUER_USER, Layout, Purpose};
+use crate::certs::{Files, Layout, Purpose};
 use etcd_base::types::etcd_error::EtcdError;
-use etcd_base::types::roles::JOIN;
 use etcd_base::types::transition::Transition;
 use etcd_base::types::url::Url;
 use etcd_config::Tls;
@@ -18,11 +17,13 @@ use etcd_net::client::{Client, ClientError, Options};
 use etcd_proto::enrol;
 use etcd_proto::etcdserverpb::{
     Member, MemberAddRequest, MemberListRequest, MemberPromoteRequest, MemberRemoveRequest,
-    StatusRequest,
+    MemberUpdateRequest, StatusRequest,
 };
 
 /// Timeout of a call to the cluster.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for changing the URLs of a member, which nothing retries.
+const UPDATE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for listing the members where the caller can do without.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause between two probes of a member that does not respond.
@@ -88,6 +89,15 @@ impl Cluster {
         };
         let removed = within(client.cluster().member_remove(MemberRemoveRequest { id })).await;
         Ok(removed.map_err(failed)?.members)
+    }
+
+    pub async fn set_peer_urls(&self, id: u64, peer_ur_ls: Vec<String>) -> Result<(), String> {
+        let client = self.connect().await.map_err(|error| error.to_string())?;
+        let request = MemberUpdateRequest { id, peer_ur_ls };
+        let mut cluster = client.cluster();
+        let updated = tokio::time::timeout(UPDATE_TIMEOUT, cluster.member_update(request)).await;
+        let updated = updated.map_err(|_| format!("no response within {UPDATE_TIMEOUT:?}"))?;
+        updated.map(drop).map_err(|status| status.message().to_owned())
     }
 
     pub async fn members(&self) -> Result<Vec<(u64, String)>, NotYet> {
@@ -341,16 +351,9 @@ pub fn initial_cluster(members: &[enrol::Member], own: u64, name: &str) -> Strin
     all.join(",")
 }
 
-/// The cluster's error message, with the remedy if the issuer lacks a user or a permission.
+/// The cluster's error message, with the remedy if it has seen no certificate of the issuer.
 fn explain(status: &Status) -> String {
     let message = status.message();
-    if EtcdError::UserNotFound.is_in(message) || EtcdError::PermissionDenied.is_in(message) {
-        return format!(
-            "{message}; the issuer is the user {ISSUER_USER} and needs the role {JOIN}. As a user with the role \
-             root, run these commands, then try again:\n  etcdctl user add {ISSUER_USER} --no-password\n  \
-             etcdctl role add {JOIN}\n  etcdctl user grant-role {ISSUER_USER} {JOIN}"
-        );
-    }
     if EtcdError::UserEmpty.is_in(message) {
         return format!(
             "{message}; the issuer logs in with its certificate, so the members at its --endpoints need \

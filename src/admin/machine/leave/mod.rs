@@ -35,9 +35,9 @@ flags! {
 }
 
 pub(crate) static COMMAND: Command = Command {
-description: "\
+    description: "\
 Removes the member NAME unless that was done before, revokes its certificates, and says whether the
-CAs must be replaced. It connects as `admin`, which needs the role root if authentication is enabled.
+CAs must be replaced. It connects with this machine's administrator certificate.
 It refuses if the members that remain and are up would not form a quorum.
 
 On the member's own machine it also stops and disables the services, and deletes the keys of the
@@ -49,10 +49,10 @@ as the CA keys.
 
 If a replacement machine now uses NAME, the replacement stays a member. Only the certificates of
 the earlier machines are revoked, and the exit code is 1.",
-example: "leave db3",
-flags: FLAGS,
-run: Some(|_, parsed, env| perform_as("etcd leave", run, parsed, env)),
-..command("cert leave", "NAME [flags]", "Removes a member and revokes its certificates")
+    example: "leave db3",
+    flags: FLAGS,
+    run: Some(|_, parsed, env| perform_as("etcd leave", run, parsed, env)),
+    ..command("cert leave", "NAME [flags]", "Removes a member and revokes its certificates")
 };
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -164,10 +164,7 @@ impl Departure<'_> {
         result.map_err(|error| {
             let remedy = match (&error, self.outage()) {
                 (NotYet::Wait(_), Some(outage)) => outage,
-                (NotYet::Wait(_), None) => {
-                    "Run `etcdctl doctor` to diagnose the cluster".to_owned()
-                }
-                (NotYet::Never(_), _) => "Check that the user admin has the role root".to_owned(),
+                _ => "Run `etcdctl doctor` to diagnose the cluster".to_owned(),
             };
             let state = id.map(|id| self.after_failed_removal(id) + " ").unwrap_or_default();
             CommandError::Failed(format!("cannot {task}: {error}. {state}{remedy}"))

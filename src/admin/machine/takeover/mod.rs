@@ -7,7 +7,6 @@ mod flags;
 pub(crate) mod old_member;
 pub(crate) mod old_ways;
 mod restart;
-pub(crate) mod root_login;
 pub(crate) mod saved;
 pub(crate) mod turn;
 
@@ -244,9 +243,6 @@ impl Takeover<'_> {
             true => "restart the member, whose certificates have expired; it votes once a majority has been taken over",
             false => "restart the member, which then accepts the new certificates beside all that it accepts now",
         });
-        if token.is_none_or(|token| token.can_issue) {
-            plan.change("add the users admin and etcd-issuer, if authentication is enabled");
-        }
         if let Some(cause) =
             loss_by_restarting(&old.config, self.voters.as_ref(), context.seconds())
         {

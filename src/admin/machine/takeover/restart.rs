@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::old_member::process_with;
-use super::root_login::RootLogin;
 use super::saved::Saved;
 use crate::cert::commands::transition::overview::Overview;
 use crate::cert::context::{self, root_key_advice};
@@ -57,9 +56,6 @@ impl Restart<'_> {
         match waited.map_err(|error| error.after(WAY_BACK))? {
             Some(line) => {
                 report.say(line);
-                if self.layout.has_ca() {
-                    RootLogin::new(self.config, self.layout)?.add_service_users(report)?;
-                }
                 // The backups of an aborted transition have other CAs.
                 if old.is_some() {
                     systemctl::start_backup();

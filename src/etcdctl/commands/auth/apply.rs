@@ -39,10 +39,9 @@ pub(crate) static COMMAND: Command = Command {
                   Each role in the file gets exactly the listed permissions, and each user\n\
                   exactly the listed roles. New users log in by certificate, unless\n\
                   --password-dir has their password. Users that were in a previously applied file\n\
-                  but are missing from this file are deleted, except root, the caller, and the\n\
-                  users that backup services and certificate issuers log in as. Deleting needs\n\
-                  your consent, or --accept-loss=access. After an interruption, run the command\n\
-                  again.",
+                  but are missing from this file are deleted, except root and the users that the\n\
+                  caller and the package's services log in as. Deleting needs your consent, or\n\
+                  --accept-loss=access. After an interruption, run the command again.",
     example: "auth apply users.yaml",
     ..command(
         "auth apply",

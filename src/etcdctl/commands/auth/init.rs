@@ -14,11 +14,12 @@ use etcd_config::auth_file::AuthFile;
 pub(crate) static COMMAND: Command = Command {
     flags: &[INTERACTIVE.spec],
     run: Some(|_, parsed, environment| block_on(run(parsed, environment))),
-    description: "Adds the user root, gives the caller the role root, and adds the users that the\n\
-                  backup job, the archive agent and the certificate issuers log in as. A caller\n\
-                  without a certificate or --user is prompted for root's new password.\n\
-                  Afterwards, every other client must also log in as an etcd user. A second run\n\
-                  adds only what is missing.",
+    description: "Adds the user root, and enables authentication. An administrator's certificate from the\n\
+                  built-in CAs needs no user. Any other caller gets the role root, and this machine's\n\
+                  backup job and archive agent get the users that they need. A caller without a\n\
+                  certificate or --user is prompted for root's new password, as is one during a\n\
+                  transition. Afterwards, every application must log in as an etcd user. A second\n\
+                  run adds only what is missing.",
     example: "auth init",
     ..command("auth init", "[flags]", "Adds the first users, and enables authentication")
 };
@@ -28,7 +29,9 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let accounts = Accounts::read(&session).await?;
     let needs = needs::find(&session, &accounts, environment).await?;
     let mut passwords = Passwords::new();
-    if needs::of_caller(&session).is_none() && !accounts.is_enabled {
+    let needs_password = needs::of_caller(&session).is_none()
+        || (!accounts.users.contains_key(ROOT) && needs::may_lose_certificate(&session));
+    if needs_password && !accounts.is_enabled {
         let password = new_password(&parsed.values, ROOT)?;
         if password.is_empty() {
             return Err(Failure::bad_args("empty password"));

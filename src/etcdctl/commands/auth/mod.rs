@@ -7,6 +7,7 @@ pub(super) mod init;
 mod needs;
 mod passwords;
 mod plan;
+mod recognition;
 
 use prost::Message;
 use tonic::Status;
@@ -49,8 +50,8 @@ async fn open_without_arguments(
 
 pub(super) static ENABLE: Command = Command {
     run: Some(|_, parsed, environment| block_on(enable(parsed, environment))),
-    description: "Once authentication is enabled, every request needs a user. The user root must exist; it\n\
-                  gets the role root automatically. `auth init` also adds the users that the backups need.",
+    description: "Once authentication is enabled, every application needs a user. The user root must exist; it\n\
+                  gets the role root automatically. An administrator's certificate needs no user.",
     example: "auth enable",
     ..command("auth enable", "[flags]", "Enables authentication")
 };

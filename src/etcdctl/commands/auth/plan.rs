@@ -50,8 +50,11 @@ impl Task {
             self.wanted.users.get(&need.user).is_some_and(|roles| !need.is_met_by(roles))
         };
         let has_root = self.before.users.contains_key(ROOT) || self.passwords.contains_key(ROOT);
-        if !has_root && caller.as_ref().is_none_or(|caller| is_taken(&caller)) {
-            let text = "nothing was changed, because the user root does not exist, and you would \
+        let may_lose_access = caller.is_none()
+            || self.needs.iter().any(|need| need.is_of_caller() && is_taken(&need))
+            || needs::may_lose_certificate(session);
+        if !has_root && may_lose_access {
+            let text = "nothing was changed, because the user root does not exist, and you could \
                 be left without administrator access. Add root with a password first: etcdctl \
                 user add root";
             return Err(Failure::new(ExitKind::Error, text));

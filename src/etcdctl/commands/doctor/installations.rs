@@ -129,7 +129,15 @@ impl Survey {
 
     /// Adds an `etcdctl` command, which names a member if the given endpoints would not serve it.
     pub(super) fn advise_client(&self, finding: Finding, text: &str, task: ClientTask) -> Finding {
-        finding.advise(text, &self.client_advice(task), &Installation::unknown())
+        let on = Installation::unknown();
+        let is_auth_enabled = self.probes.iter().any(|probe| probe.is_auth_enabled == Some(true));
+        let Some(role) = self.connection.insufficient_role(&task, is_auth_enabled) else {
+            return finding.advise(text, &self.client_advice(task), &on);
+        };
+        let place = format!(
+            "Run the next command as root on a member, because this certificate has the role {role}."
+        );
+        finding.advice(place).advise(text, &Advice::Client { task, flags: Vec::new() }, &on)
     }
 
     pub(super) fn client_advice(&self, task: ClientTask) -> Advice {

@@ -120,7 +120,6 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let format = Session::resolve(&mut parsed.values, environment)?;
     let is_client = applications::connect_as_client(&mut parsed.values);
     let values = &parsed.values;
-    let connection = Connection::new(if is_client { values } else { &typed }, values);
     if !matches!(format, Format::Simple | Format::Json) {
         return Err(Failure::unsupported(values.text(&WRITE_OUT)));
     }
@@ -130,6 +129,7 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let mut sources = backups::given(values.non_empty(&ARCHIVE), backup_dir, environment)?;
     let limit = values.get(&COMMAND_TIMEOUT);
     let session = timeout(limit, Session::unconnected(values, format)).await;
+    let connection = Connection::new(if is_client { values } else { &typed }, values);
     let deadlines = Deadlines::starting_now(limit);
     let unit = LocalService::of_unit(environment, values.is_given(&ENDPOINTS));
     let installed = unit.as_ref().map(|unit| unit.installation.clone());

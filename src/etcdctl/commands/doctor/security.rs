@@ -243,7 +243,7 @@ fn refused_clients(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
             each client's \
              settings, role or rate limit. The member's log shows which clients exceed a \
              limit or fail a TLS handshake:";
-        let filter = "grep -E 'request refused|rate limit|rejected connection'";
+        let filter = "grep -E 'request refused|refused a request|rate limit|rejected connection'";
         report.add(match &survey.pods {
             Some(pods) => finding.remedy(text, format!("{} | {filter}", pods.log("POD"))),
             None => finding.advise(text, &Advice::ReadLog, &survey.elsewhere()),
@@ -337,7 +337,11 @@ fn authentication(survey: &Survey, seen: &[Seen<'_>], report: &mut Report) {
     let open: Vec<String> = open
         .map(|it| format!("{} accepts remote clients that present no certificate", it.name))
         .collect();
-    let summary = "Authentication is off, so whoever can connect may read and write every key.";
+    let summary = if open.is_empty() {
+        "Authentication is off, so every application may read and write every key."
+    } else {
+        "Authentication is off, so whoever can connect may change every key, member and user."
+    };
     let finding =
         Finding::new(Severity::warning_if(!open.is_empty()), "no-authentication", summary);
     report.add(if open.is_empty() && survey.pods.is_some() {

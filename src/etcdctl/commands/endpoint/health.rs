@@ -4,12 +4,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tokio::task::JoinSet;
-use tonic::{Code, Status};
+use tonic::Code;
 
 use crate::commands::command;
 use crate::commands::endpoint::target_endpoints;
 use crate::print::{Health, render_health};
-use crate::session::{Environment, Session, block_on};
+use crate::session::{Environment, Session, block_on, is_denied_without_reason};
 use etcd_base::args::Parsed;
 use etcd_base::types::go_formats;
 use etcd_command::Command;
@@ -94,7 +94,7 @@ async fn check(session: &Session, client: &Client, endpoint: &str) -> Result<(),
     match session.call(client, client.kv().range(request)).await {
         Ok(_) => {}
         // A read is denied permission only after consensus, so the cluster is healthy.
-        Err(status) if is_denied(&status) => {}
+        Err(status) if is_denied_without_reason(&status) => {}
         Err(status) => {
             if status.code() == Code::DeadlineExceeded && client.unreached().is_empty() {
                 hint_at_quorum(client, endpoint).await;
@@ -125,8 +125,4 @@ async fn check_serving(session: &Session, client: &Client) -> Result<(), String>
         }
         _ => Ok(()),
     }
-}
-
-fn is_denied(status: &Status) -> bool {
-    status.code() == Code::PermissionDenied && status.message() == "etcdserver: permission denied"
 }

@@ -5,6 +5,7 @@ use super::probe::State;
 use super::summary::{Entry, List, MemberRow, Order, Rates, Summary};
 use super::table::{GAP, Kind, Table, Tone};
 use etcd_base::types::byte_size::byte_size;
+use etcd_base::types::etcd_error::EtcdError;
 use etcd_base::types::go_formats::escape;
 use etcd_base::types::range::prefix_end;
 use etcd_proto::load::SlowWatcher;
@@ -148,6 +149,9 @@ fn describe(member: &MemberRow) -> (Tone, &'static str, &str) {
             _ => (Tone::Normal, role, url),
         },
         State::Unsupported => (Tone::Warning, role, "Go etcd: no data"),
+        State::Denied(reason) if EtcdError::RoleDenied.is_in(reason) => {
+            (Tone::Bad, "denied", "top needs another certificate")
+        }
         State::Denied(_) => (Tone::Bad, "denied", "top needs the root role"),
         State::Unresponsive => (Tone::Bad, "no response", url),
         State::Down(reason) => (Tone::Bad, "down", reason.as_str()),

@@ -14,6 +14,7 @@ use super::probe::{Observed, Position, Probe, State, interval};
 use super::summary::{MemberRow, Summary};
 use crate::session::Session;
 use crate::session::connection_hints::print_hints;
+use etcd_base::types::etcd_error::EtcdError;
 use etcd_base::types::go_formats::escape;
 use etcd_command::failure::{ExitKind, Failure};
 use etcd_net::client::Client;
@@ -228,6 +229,9 @@ impl<'a> Sources<'a> {
         let mut reasons = Vec::new();
         for member in &summary.members {
             let reason = match &member.state {
+                State::Denied(reason) if EtcdError::RoleDenied.is_in(reason) => {
+                    return Failure::new(ExitKind::Error, escape(reason.as_bytes()));
+                }
                 State::Denied(reason) => {
                     let text = format!(
                         "{}: top needs the root role; pass --user or --cert for a user with that \

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::cas::ROOT_NAME;
 use super::recovery::to_pem;
-use super::{Files, Phase, Pki, Side};
+use super::{Phase, Pki, Side};
 use crate::certs::store::{New, certificates_in, write_all};
 use crate::certs::{Ca, CertError, CertificateInfo, Key, Leaf, Purpose, Validity};
 use etcd_base::types::certificate::HOLDER_DOMAIN;
@@ -15,7 +15,6 @@ use etcd_net::transport::{ChainError, verify_chain};
 
 /// The new root and its client CA come between the old CA and a server.
 const NEEDED_PATH_LENGTH: u32 = 2;
-const ROOT_LOGIN_LIFE: Duration = Duration::from_secs(3600);
 
 /// The CA that a cluster's clients trust, with its key.
 pub struct OldCa {
@@ -154,22 +153,6 @@ impl Pki {
             self.trust_old_cas(&[])?;
         }
         Ok(())
-    }
-
-    /// A short-lived certificate for the user `root`, which every cluster with authentication has. It
-    /// lies beside the CA keys, whose holder could issue it at any time.
-    pub fn root_login(&self) -> Result<Files, CertError> {
-        let files = self.cas.files("ca/issuer/root");
-        let validity = self.validity(ROOT_LOGIN_LIFE);
-        let common_name = "root".to_owned();
-        let leaf = Leaf { common_name, hosts: Vec::new(), purpose: Purpose::Client, validity };
-        let issued = self.ca(Side::Client)?.issue(&leaf)?;
-        self.make_own_dir(etcd_base::files::parent(&files.key))?;
-        write_all(&[
-            New::private(&files.key, issued.key.expose(), self.ca_owner),
-            New::private(&files.certificate, &issued.certificate, self.ca_owner),
-        ])?;
-        Ok(files)
     }
 }
 

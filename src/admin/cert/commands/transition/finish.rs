@@ -9,12 +9,12 @@ use crate::cert::commands::init::named_host;
 use crate::cert::context;
 use crate::error::CommandError;
 use crate::machine::systemctl;
-use crate::machine::takeover::root_login::RootLogin;
 use crate::report::Report;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::transition::Transition;
 use etcd_command::guard::{Harm, Plan};
 use etcd_pki::certs::{CertificateInfo, Pki};
+use etcd_pki::issuer::Cluster;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(2 * 60);
 const NOTICE_INTERVAL: Duration = Duration::from_secs(10);
@@ -40,18 +40,8 @@ pub(super) fn run(local: &Local, args: &Args) -> Result<Report, CommandError> {
         if let Some(preview) = args.guard(&plan(local, &overview, stage))? {
             return Ok(preview);
         }
-        let root = RootLogin::new(config, layout)?;
-        root.add_service_users(&mut report)?;
         open()?.advance_transition(Transition::Closing)?;
-        for member in &overview.members {
-            if member.peer_urls.iter().any(|url| !url.scheme.is_tls()) {
-                let mut urls =
-                    Vec::from_iter(member.peer_urls.iter().map(|url| url.with_tls().to_string()));
-                urls.sort_unstable();
-                urls.dedup();
-                root.set_peer_urls(member.id, urls)?;
-            }
-        }
+        list_https_urls(local, &overview)?;
         await_all(local, Transition::Closing, timeout)?;
     } else if let Some(preview) = args.guard(&Plan::default())? {
         return Ok(preview);
@@ -67,6 +57,29 @@ pub(super) fn run(local: &Local, args: &Args) -> Result<Report, CommandError> {
     report.set("members", overview.json(true));
     report.say("All members now require mutual TLS on their client ports, and admit only members to their peer ports.");
     Ok(report)
+}
+
+/// Changes the peer URLs in the member list. This machine's member accepts its administrator's
+/// certificate, because [`check_ready`] has found it taken over.
+fn list_https_urls(local: &Local, overview: &Overview) -> Result<(), CommandError> {
+    let own_urls = local.config.member.advertise_client_urls.iter();
+    let endpoints = own_urls.map(|url| url.with_tls().to_string()).collect();
+    let cluster = Cluster::as_admin(&local.layout, endpoints);
+    for member in &overview.members {
+        if member.peer_urls.iter().all(|url| url.scheme.is_tls()) {
+            continue;
+        }
+        let mut urls =
+            Vec::from_iter(member.peer_urls.iter().map(|url| url.with_tls().to_string()));
+        urls.sort_unstable();
+        urls.dedup();
+        context::block_on(cluster.set_peer_urls(member.id, urls))?.map_err(|why| {
+            CommandError::Failed(format!(
+                "cannot change the member list: {why}; see `etcdctl doctor`, and repeat the command"
+            ))
+        })?;
+    }
+    Ok(())
 }
 
 /// Refuses if a member would be cut off.
