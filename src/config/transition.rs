@@ -3,6 +3,7 @@
 //! The configuration files describe the member as it will be after the transition, because a
 //! sandboxed server cannot change them. This record adds the old ways until the server deletes it.
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
@@ -12,7 +13,7 @@ use super::settings::Config;
 use etcd_base::files::Resolved;
 use etcd_base::types::pki_files::{CLIENT_PORT, PEER_PORT};
 use etcd_base::types::tls_settings::Tls;
-use etcd_base::types::transition::directory;
+use etcd_base::types::transition::{Original, directory};
 use etcd_base::types::url::Url;
 
 /// The record of a member in a transition.
@@ -29,6 +30,9 @@ pub struct OldWays {
     pub client_tls: Tls,
     /// The same for the peer port.
     pub peer_tls: Tls,
+    /// What the server keeps each copy equal to. A copy that is not listed stays as it is.
+    #[serde(default)]
+    pub originals: BTreeMap<PathBuf, Original>,
 }
 
 impl OldWays {
@@ -139,6 +143,7 @@ mod tests {
         assert_eq!(old.plaintext_listeners, ["http://127.0.0.1:2379"]);
         assert!(old.peer_tls.client_cert_auth && old.peer_tls.allowed_cn == ["etcd"]);
         assert!(old.client_tls.cert_file.is_none() && old.client_tls.trusted_ca_file.is_some());
+        assert!(old.originals.is_empty());
     }
 
     #[test]

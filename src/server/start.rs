@@ -14,6 +14,7 @@ use super::error::{ServerError, recorded};
 use super::first_comparison::{compare_before_serving, initial_corruption_check, is_filled};
 use super::free_memory::{evict_old_events, release_unused};
 use super::listeners::Listeners;
+use super::old_copies::OldCopies;
 use super::open_stores::{StoreOpener, Stores};
 use super::own_membership::{record_membership, show_if_moved, warn_if_moved};
 use super::service_status::{Phase, Serving, StatusReporter};
@@ -80,6 +81,7 @@ pub(super) async fn start(
 ) -> Result<Running, ServerError> {
     let registry = registry(config);
     let reporter = StatusReporter::start(Arc::clone(notifier), supervisor);
+    let old_copies = OldCopies::open(config, &registry);
     let opened = open(config, &registry, &reporter, inherited, supervisor).await?;
     let Opened { stores, mut bound, entry, pod, access, audit, backup_key } = opened;
     let Stores { mut data_dir, space, wal, recovered, machine, reader, compacts_near_quota } =
@@ -131,7 +133,8 @@ pub(super) async fn start(
     // changed while this member was down.
     let credentials = certificates::start(&bound, config, &node, &reporter, &registry, supervisor);
     let go_log = pending.as_ref().map(|pending| pending.log_end(identity));
-    let transition = InTransition::of(config, &bound);
+    let transition =
+        old_copies.and_then(|copies| InTransition::start(config, &bound, copies, supervisor));
     let progress = transition.as_ref().map(|it| it.router(&backend)).unwrap_or_default();
     serve_before_quorum(
         &mut bound,

@@ -9,13 +9,17 @@ use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::routing::get;
+use tokio::sync::watch;
 
 use super::listeners::Listeners;
+use super::old_copies::OldCopies;
 use etcd_api::Backend;
 use etcd_api::http::respond;
 use etcd_base::tasks::blocking::run_blocking;
 use etcd_base::tasks::{Stage, Supervisor, until_tick};
-use etcd_base::types::transition::{OPEN_METRIC, PROGRESS_PATH, Progress, Transition, directory};
+use etcd_base::types::transition::{
+    OPEN_METRIC, OldFiles, PROGRESS_PATH, Progress, Transition, directory,
+};
 use etcd_cluster::maintenance::publish;
 use etcd_config::{Config, OldWays};
 use etcd_net::transport::{Credentials, Metrics};
@@ -32,25 +36,56 @@ pub(super) struct InTransition {
     client: Credentials,
     peer: Credentials,
     counters: Metrics,
+    /// The channel closes once nothing writes the copies of the old files any more.
+    old_files: watch::Receiver<OldFiles>,
     /// Whether nothing is left of the old ways, neither on disk nor in the member list.
     is_done: Arc<AtomicBool>,
 }
 
 impl InTransition {
     /// `None` outside a transition.
-    pub(super) fn of(config: &Config, listeners: &Listeners) -> Option<Self> {
+    pub(super) fn start(
+        config: &Config,
+        listeners: &Listeners,
+        copies: OldCopies,
+        supervisor: &Supervisor,
+    ) -> Option<Self> {
         let pki_dir = config.pki_dir.clone().filter(|_| config.is_in_transition())?;
         let [client, peer] = listeners.credentials().try_into().ok()?;
         let since = OldWays::read(&pki_dir).ok()??.since;
         let counters = listeners.counters().clone();
-        let member = Self { pki_dir, since, client, peer, counters, is_done: Arc::default() };
+        let (sender, old_files) = watch::channel(copies.state().clone());
+        let is_done = Arc::default();
+        let member = Self { pki_dir, since, client, peer, counters, old_files, is_done };
         match read_json(&member.clients_file()) {
             Ok(earlier) => member.client.old_clients().remember(earlier.unwrap_or_default()),
             Err(error) => {
                 tracing::warn!(%error, "cannot tell which clients used the old ways before this start")
             }
         }
+        // This needs no quorum, which an expired certificate may be the reason for lacking.
+        let following = member.clone().update_copies_until_closed(copies, sender);
+        supervisor.spawn_until_stop("old-files", Stage::Maintenance, following);
         Some(member)
+    }
+
+    async fn update_copies_until_closed(
+        self,
+        mut copies: OldCopies,
+        state: watch::Sender<OldFiles>,
+    ) {
+        while self.stage() != Transition::Closed {
+            let update = run_blocking(move || {
+                copies.update();
+                copies
+            });
+            let Ok(updated) = update.await else { return };
+            copies = updated;
+            state.send_replace(copies.state().clone());
+            tokio::time::sleep(until_tick(POLL_INTERVAL)).await;
+        }
+        copies.close();
+        state.send_replace(OldFiles::default());
     }
 
     fn clients_file(&self) -> PathBuf {
@@ -84,6 +119,7 @@ impl InTransition {
             since: self.since,
             old_clients: self.client.old_clients().all(),
             new_clients: new_clients.into_iter().collect(),
+            old_files: Some(self.old_files.borrow().clone()),
         }
     }
 
@@ -103,7 +139,8 @@ impl InTransition {
             if publish::attributes(proposer, linear, reader, *member, &name, &urls).await.is_err() {
                 return;
             }
-            let own = self.clone();
+            let mut own = self.clone();
+            while own.old_files.changed().await.is_ok() {}
             if let Ok(Err(error)) = run_blocking(move || own.delete_old_ways()).await {
                 tracing::error!(%error, "cannot delete the files of the finished transition to mutual TLS");
             }

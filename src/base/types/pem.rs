@@ -12,9 +12,9 @@ use zeroize::Zeroizing;
 pub const CERTIFICATE: &str = "CERTIFICATE";
 pub const CRL: &str = "X509 CRL";
 pub const PUBLIC_KEY: &str = "PUBLIC KEY";
-const PKCS8_KEY: &str = "PRIVATE KEY";
-const PKCS1_KEY: &str = "RSA PRIVATE KEY";
-const SEC1_KEY: &str = "EC PRIVATE KEY";
+pub const PKCS8_KEY: &str = "PRIVATE KEY";
+pub const PKCS1_KEY: &str = "RSA PRIVATE KEY";
+pub const SEC1_KEY: &str = "EC PRIVATE KEY";
 
 const BEGIN: &[u8] = b"-----BEGIN ";
 const END: &[u8] = b"-----END ";

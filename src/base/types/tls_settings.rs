@@ -54,6 +54,12 @@ impl Tls {
         files.into_iter().flatten()
     }
 
+    /// The files that hold certificates: those to present, and those of the trusted CAs.
+    #[doc(hidden)]
+    pub fn certificate_files(&self) -> impl Iterator<Item = &PathBuf> {
+        [&self.cert_file, &self.client_cert_file, &self.trusted_ca_file].into_iter().flatten()
+    }
+
     /// Whether a TLS listener demands and verifies its callers' certificates.
     #[doc(hidden)]
     pub fn verifies_callers(&self) -> bool {

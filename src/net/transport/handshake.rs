@@ -16,7 +16,7 @@ use super::socket::stream::{Prefixed, Stream};
 use super::tls::certificate_errors;
 use super::tls::chain::Purpose;
 use super::tls::credentials::Credentials;
-use super::tls::distrust::Accepted;
+use super::tls::distrust::{Accepted, Distrust};
 use super::tls::peer_address;
 use super::tls::server_name::{RewrittenHello, with_hello};
 use super::tls::verify::{self, Voucher};
@@ -51,8 +51,35 @@ pub(super) struct Ready {
 pub(super) enum Admission {
     /// By these certificates, in a handshake that began then.
     Certificates(Accepted, std::time::Instant),
-    /// Only because of a transition. The words say how it has connected.
-    OldWay(String),
+    /// Only because of a transition.
+    OldWay(Box<OldWay>),
+}
+
+pub(super) struct OldWay {
+    /// How the client has connected.
+    pub(super) words: String,
+    /// The certificates that the old CAs have accepted, and when that handshake began.
+    certificates: Option<(Accepted, std::time::Instant)>,
+}
+
+impl OldWay {
+    /// Waits until the client is no longer admitted. `None` if the transition has ended.
+    pub(super) async fn until_ended(&self, credentials: &Credentials) -> Option<Distrust> {
+        let Some((accepted, begun)) = &self.certificates else {
+            credentials.until_transition_closes().await;
+            return None;
+        };
+        tokio::select! {
+            () = credentials.until_transition_closes() => None,
+            distrust = credentials.until_distrusted_by_old_cas(accepted, *begun) => Some(distrust),
+        }
+    }
+}
+
+impl Admission {
+    fn unverified(words: &str) -> Self {
+        Self::OldWay(Box::new(OldWay { words: words.to_owned(), certificates: None }))
+    }
 }
 
 /// Why a connection was refused before its first request.
@@ -130,7 +157,7 @@ pub(super) async fn negotiate(
         _ => {
             let protocol = by_first_bytes(&stream);
             let identity = Identity::anonymous(remote, false);
-            let admission = transition.map(|_| Admission::OldWay("in plaintext".to_owned()));
+            let admission = transition.map(|_| Admission::unverified("in plaintext"));
             Ok(Ready { stream, protocol, identity, admission, group: None })
         }
     }
@@ -190,15 +217,14 @@ async fn encrypt(
             ..Rejected::new("source", error)
         })?;
     }
+    let accepted = || Accepted::of(tls.get_ref().1.peer_certificates(), Purpose::Client);
     let admission = match &certificate {
-        None => {
-            credentials.transition().map(|_| Admission::OldWay("without a certificate".to_owned()))
-        }
-        Some(old) if peer.voucher == Voucher::OldCa => {
-            Some(Admission::OldWay(format!("with the old certificate {:?}", old.name())))
-        }
-        Some(_) => Accepted::of(tls.get_ref().1.peer_certificates(), Purpose::Client)
-            .map(|accepted| Admission::Certificates(accepted, begun)),
+        None => credentials.transition().map(|_| Admission::unverified("without a certificate")),
+        Some(old) if peer.voucher == Voucher::OldCa => Some(Admission::OldWay(Box::new(OldWay {
+            words: format!("with the old certificate {:?}", old.name()),
+            certificates: accepted().map(|accepted| (accepted, begun)),
+        }))),
+        Some(_) => accepted().map(|accepted| Admission::Certificates(accepted, begun)),
     };
     if peer.voucher == Voucher::OldCa && !credentials.passes_on_old_certificates() {
         certificate = None;

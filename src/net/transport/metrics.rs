@@ -1,5 +1,6 @@
 //! Prometheus metrics of connections, TLS handshakes and certificates.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -10,6 +11,7 @@ use etcd_base::telemetry::metrics::{
     HistogramVec, IntCounterVec, IntGauge, IntGaugeVec, Registry, buckets,
 };
 use etcd_base::types::clock::unix_time;
+use etcd_base::types::transition::OldExpiry;
 use etcd_base::types::url::Url;
 
 /// The metrics of all listeners of a member; clones share them.
@@ -103,6 +105,22 @@ impl Metrics {
     /// Recomputes the gauges for the expiry of client certificates; call it periodically.
     pub fn update_client_expiry(&self) {
         self.clients.update(Instant::now(), unix_time());
+    }
+
+    /// Shows the expiries `now` of a transition's old files, in place of those from `before`.
+    pub fn replace_old_expiries(&self, before: &BTreeSet<OldExpiry>, now: &BTreeSet<OldExpiry>) {
+        for expiry in before.difference(now) {
+            let file = expiry.file.display().to_string();
+            for gauge in [&self.not_after, &self.overdue] {
+                let _absent = gauge.remove_label_values(&[file.as_str(), expiry.kind()]);
+            }
+        }
+        for expiry in now {
+            let file = expiry.file.display().to_string();
+            let labels = [file.as_str(), expiry.kind()];
+            self.not_after.with_label_values(&labels).set(expiry.not_after);
+            self.overdue.with_label_values(&labels).set(expiry.schedule().overdue_at());
+        }
     }
 
     /// Sets the gauge of a listener's plaintext URLs that other machines can reach.

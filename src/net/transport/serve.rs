@@ -253,8 +253,16 @@ impl<S> Shared<S> {
         else {
             return pending().await;
         };
-        let Admission::Certificates(accepted, begun) = admission else {
-            credentials.until_transition_closes().await;
+        let distrust = match admission {
+            Admission::Certificates(accepted, begun) => {
+                let listed = |info| credentials.enter(&client.remote, info);
+                let _listed = client.certificate.as_ref().map(listed);
+                Some(credentials.until_distrusted(accepted, *begun).await)
+            }
+            // Boxed, so that the connections outside a transition do not pay for this future.
+            Admission::OldWay(way) => Box::pin(way.until_ended(credentials)).await,
+        };
+        let Some(distrust) = distrust else {
             let remote = &*client.remote;
             tracing::info!(
                 "remote-addr" = remote,
@@ -262,9 +270,6 @@ impl<S> Shared<S> {
             );
             return false;
         };
-        let _listed =
-            client.certificate.as_ref().map(|info| credentials.enter(&client.remote, info));
-        let distrust = credentials.until_distrusted(accepted, *begun).await;
         self.report_distrust(&client.remote, &distrust);
         distrust.is_revoked
     }
@@ -366,7 +371,8 @@ where
         let _open = self.count(&ready);
         let _old = match (&self.accepts.credentials, &ready.admission) {
             (Some(credentials), Some(Admission::OldWay(way))) => {
-                Some(Box::new(credentials.old_clients().enter(ready.identity.address(), way)))
+                let address = ready.identity.address();
+                Some(Box::new(credentials.old_clients().enter(address, &way.words)))
             }
             _ => None,
         };

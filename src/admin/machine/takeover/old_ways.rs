@@ -112,6 +112,7 @@ pub(super) fn record(
         ]),
         client_tls: with_copies(client, Side::Client, layout, owner)?,
         peer_tls: with_copies(peer, Side::Peer, layout, owner)?,
+        originals: std::collections::BTreeMap::new(),
     };
     Ok(write_json(&OldWays::path(layout.dir()), &ways, owner)?)
 }

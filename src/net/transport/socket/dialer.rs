@@ -139,7 +139,12 @@ pub async fn dial_with(
         connect(url, credentials.live().client.as_ref(), None, source).await?;
     let Some(accepted) = accepted else { return Ok(connection) };
     let credentials = credentials.clone();
-    let revoked = async move { credentials.until_distrusted(&accepted, begun).await };
+    let revoked = async move {
+        tokio::select! {
+            distrust = credentials.until_distrusted(&accepted, begun) => distrust,
+            distrust = credentials.until_distrusted_by_old_cas(&accepted, begun) => distrust,
+        }
+    };
     Ok(Box::new(Revocable { inner: connection, revoked: Box::pin(revoked) }))
 }
 

@@ -13,9 +13,8 @@ use rustls::{ClientConfig, ServerConfig};
 use tokio::sync::watch;
 
 use super::built_in::roots_beside;
-use super::chain::ChainVerifier;
 use super::crl::{self, ListRefused, RevocationList, Signed};
-use super::distrust::{Connected, ConnectedGuard};
+use super::distrust::{Connected, ConnectedGuard, Trust};
 use super::file_expiry::Expiry;
 use super::key_exchange::ServerConfigs;
 use super::material::Material;
@@ -41,10 +40,9 @@ pub struct Live {
     server: Option<ServerConfigs>,
     /// The configuration for outgoing connections; `None` without trusted CAs.
     pub client: Option<Arc<ClientConfig>>,
-    /// `None` without trusted CAs of its own.
-    pub(super) verifier: Option<Arc<ChainVerifier>>,
-    /// When a reload last took a trusted CA away.
-    pub(super) ca_dropped_at: Option<Instant>,
+    pub(super) trust: Trust,
+    /// That of the port's earlier settings, until a transition has ended.
+    pub(super) old_trust: Option<Trust>,
     /// The entries of the CRLs.
     pub revoked: Arc<BTreeSet<Vec<u8>>>,
     pub lists: Arc<Signed>,
@@ -317,17 +315,21 @@ impl Credentials {
             );
         }
         self.inner.live.send_modify(|current| {
-            let both = live.verifier.as_ref().zip(current.verifier.as_ref());
-            let drops_ca = both.is_some_and(|(new, old)| !new.has_all_cas_of(old));
-            live.ca_dropped_at = drops_ca.then(Instant::now).or(current.ca_dropped_at);
+            live.trust.succeed(&current.trust);
+            if let Some((now, before)) = live.old_trust.as_mut().zip(current.old_trust.as_ref()) {
+                now.succeed(before);
+            }
             *current = live;
         });
     }
 
-    /// Enforces newer, validly signed CRLs even though other TLS files failed to reload.
+    /// Enforces newer, validly signed CRLs, and a transition's old files, even though other TLS
+    /// files failed to reload.
     fn reload_crls_only(&self, state: &mut FileState, generation: u64) {
         let inner = &*self.inner;
         let newer = state.material.with_newer_lists(&inner.tls, &state.unwritten);
+        let latest = newer.as_ref().unwrap_or(&state.material);
+        let newer = latest.with_newer_old_files(&inner.tls, &inner.limits).or(newer);
         let Some(material) = newer else { return };
         match publishable(&material, &inner.tls, generation) {
             Ok(live) => {
@@ -370,7 +372,8 @@ impl Credentials {
 
 fn stamp_of(tls: &Tls) -> Stamp {
     let roots = tls.trusted_ca_file.as_deref().map(roots_beside);
-    Stamp::take(tls.files().cloned().chain(shared_list::files_of(tls)).chain(roots))
+    let old = tls.old.iter().flat_map(|old| old.files());
+    Stamp::take(tls.files().chain(old).cloned().chain(shared_list::files_of(tls)).chain(roots))
 }
 
 fn publishable(material: &Material, tls: &Tls, generation: u64) -> Result<Live, TlsError> {
@@ -385,8 +388,9 @@ fn publishable(material: &Material, tls: &Tls, generation: u64) -> Result<Live, 
     let expiries = material.expiries().into();
     let revoked = material.revoked();
     let lists = material.lists();
-    let verifier = material.verifier();
-    Ok(Live { server, client, verifier, ca_dropped_at: None, revoked, lists, expiries, generation })
+    let trust = Trust::of(material);
+    let old_trust = material.old().map(Trust::of);
+    Ok(Live { server, client, trust, old_trust, revoked, lists, expiries, generation })
 }
 
 fn announce(material: &Material, metrics: &Metrics) {

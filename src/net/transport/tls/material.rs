@@ -25,7 +25,7 @@ use super::system_roots;
 use super::transition::{EitherClient, EitherServer, Presenter};
 use super::verify::{ClientVerifier, NoVerification, Rules, ServerVerifier};
 use crate::transport::error::TlsError;
-use etcd_base::files::loose_mode;
+use etcd_base::files::{Stamp, loose_mode};
 use etcd_base::types::certificate::CertificateInfo;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::tls_settings::{Tls, TlsLimits};
@@ -60,6 +60,16 @@ struct Old {
     material: Material,
     /// Whether it had a self-signed certificate, and verified no server.
     is_auto: bool,
+    /// Of its files, from before they were read.
+    stamp: Stamp,
+}
+
+impl Old {
+    fn load(tls: &Tls, limits: &TlsLimits) -> Result<Arc<Self>, TlsError> {
+        let stamp = Stamp::take(tls.files());
+        let is_auto = tls.auto && tls.trusted_ca_file.is_none();
+        Ok(Arc::new(Self { material: Material::load(tls, limits)?, is_auto, stamp }))
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -90,10 +100,7 @@ impl Material {
         let Revocations { serials, next_update, signed, warnings } = crl::load(tls)?;
         // The old files are deleted when the transition has ended.
         let old = tls.old.as_ref().filter(|_| Transition::of(&serials) != Some(Transition::Closed));
-        let old = old.map(|old| {
-            let is_auto = old.auto && old.trusted_ca_file.is_none();
-            Self::load(old, limits).map(|material| Arc::new(Old { material, is_auto }))
-        });
+        let old = old.map(|old| Old::load(old, limits));
         let rules = load_rules(tls, serials)?;
         let provider = provider::choose(limits);
         let leaves = [&pair, &dialling_pair].into_iter().flatten();
@@ -135,6 +142,22 @@ impl Material {
         let lists = signed.into();
         let warnings = Vec::new();
         Some(Self { rules, lists, expiries, warnings, ..self.clone() })
+    }
+
+    /// A copy with the present files of the port's earlier settings; `None` unless those have
+    /// changed, and are valid.
+    pub(super) fn with_newer_old_files(&self, tls: &Tls, limits: &TlsLimits) -> Option<Self> {
+        let settings = tls.old.as_deref()?;
+        if self.old_until(Transition::Closed)?.stamp == Stamp::take(settings.files()) {
+            return None;
+        }
+        let old = Some(Old::load(settings, limits).ok()?);
+        Some(Self { old, warnings: Vec::new(), ..self.clone() })
+    }
+
+    /// What the port used before a transition that is still unfinished.
+    pub(super) fn old(&self) -> Option<&Self> {
+        self.old_until(Transition::Closed).map(|old| &old.material)
     }
 
     /// Problems with the TLS files that do not prevent using them, for the log.
@@ -264,7 +287,7 @@ impl Material {
             .map_err(|error| TlsError::Setup(error.to_string()))?;
         let mut verifier = self.server_verifier(skip_verify)?;
         // A port without TLS has trusted nobody, not the system's CAs.
-        if let Some(Old { material, is_auto }) = self.old_until(Transition::Closed)
+        if let Some(Old { material, is_auto, .. }) = self.old_until(Transition::Closed)
             && (*is_auto || material.pair.is_some() || material.trusted.is_some())
         {
             let old = material.server_verifier(*is_auto)?;

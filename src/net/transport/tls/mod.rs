@@ -11,6 +11,7 @@ pub(super) mod file_expiry;
 pub(super) mod key_exchange;
 pub(super) mod material;
 pub(super) mod old_clients;
+pub(super) mod old_files;
 pub(super) mod peer_address;
 pub(super) mod pem;
 pub(super) mod pinned;
