@@ -99,13 +99,6 @@ class PatroniEtcd:
         self.wait_until_healthy()
 
     def start_issuer(self):
-        """docs/operate/users-and-roles.md: Enable authentication."""
-        for command in (
-            "user add etcd-issuer --no-password",
-            "role add etcd:join",
-            "user grant-role etcd-issuer etcd:join",
-        ):
-            self.etcdctl(f"{ROOT} {command}")
         self.first.spawn("issuer", f"etcd cert serve {self.endpoints}")
 
     def replace_member(self):

@@ -153,11 +153,7 @@ fn a_member_without_ca_keys_dismisses_another_and_ends_its_issuer() {
             left.stdout
         )
     };
-    for (user, role) in [("root", "root"), ("admin", "root"), ("etcd-issuer", "etcd:join")] {
-        first.as_admin(&format!("role add {role}"));
-        first.as_admin(&format!("user add {user} --no-password")).good();
-        first.as_admin(&format!("user grant-role {user} {role}")).good();
-    }
+    first.as_admin("user add root --no-password").good();
     first.as_admin("auth enable").good();
     assert_refused(&second.with_quorum("cert leave m1"), "nothing was changed");
     assert_refused(&second.with_quorum("cert leave m9"), "no record of a member certificate");

@@ -38,6 +38,7 @@ mod repeated_join;
 mod revocation;
 mod rotation;
 mod running_server;
+mod service_users;
 mod shared_list;
 mod successors;
 mod tls_libraries;

@@ -33,10 +33,7 @@ fn wipe(machine: &mut Machine) {
 #[test]
 fn the_first_member_rejoins_after_a_lost_disk_with_authentication_on() {
     let [mut first, mut second, third] = Machine::three(&[]);
-    for user in ["root", "admin"] {
-        first.as_admin(&format!("user add {user} --no-password")).good();
-        first.as_admin(&format!("user grant-role {user} root")).good();
-    }
+    first.as_admin("user add root --no-password").good();
     first.as_admin("auth enable").good();
     let old = first.id_in(&third.wait_for_voters(3));
     first.etcd("rejoin").good();

@@ -2,7 +2,9 @@
 
 use std::process::Command;
 
+use crate::cert::load::url;
 use crate::cert::machines::Machine;
+use crate::cert::service_users;
 use crate::support::process::Process;
 use crate::support::wait::eventually;
 
@@ -36,4 +38,12 @@ fn both_releases_apply_the_requests_of_an_administrator_without_a_user() {
     for line in ["get k", "user list", "auth status"] {
         assert_eq!(second.as_admin(line).good().stdout, first.as_admin(line).good().stdout);
     }
+
+    // The services of the earlier release's machine must keep working.
+    let added = service_users::run(&first.certs, &url(first.at.0), "admin", "auth init").good();
+    assert!(added.stdout.contains("etcd:join is granted to user etcd-issuer"), "{added:?}");
+    eventually("the earlier release to apply that", || {
+        second.as_admin("auth status").stdout.contains("Status: true").then_some(())
+    });
+    second.as_admin("put with-user 1").good();
 }

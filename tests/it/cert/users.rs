@@ -24,9 +24,9 @@ struct Users<'a> {
 }
 
 impl<'a> Users<'a> {
-    /// Puts `foo` and enables authentication. The client `root` is root; `admin` is no user.
+    /// Puts `foo` and enables authentication. The client `root` is root, also for the Go etcd.
     fn enable(certs: &'a CertDir, url: String) -> Self {
-        certs.run(&["issue", "client", "root"]).good();
+        certs.run(&["issue", "client", "root", "--role=administrator"]).good();
         let users = Self { certs, url };
         eventually("a write", || (users.run("root", "put foo bar").code == Some(0)).then_some(()));
         users.as_root(&["user add root --no-password", "user grant-role root root", "auth enable"]);
@@ -89,15 +89,17 @@ fn a_json_client_is_the_user_of_its_token_or_else_of_its_certificate() {
     let users = Users::enable(&certs, server.url());
     users.add_reader();
     certs.run(&["issue", "client", "app"]).good();
+    certs.run(&["issue", "client", "stranger"]).good();
     certs.run(&["issue", "client", "nameless", "--no-common-name"]).good();
     let token = users.log_in("admin");
     let from_a_page = format!("{token}Origin: https://page.test:8443\r\n");
     for (client, path, headers, expected) in [
         ("app", "kv/range", "", BAR),
         ("app", "kv/put", "", "permission denied"),
-        ("admin", "kv/range", "", "permission denied"),
+        ("stranger", "kv/range", "", "permission denied"),
+        ("admin", "kv/range", "", BAR),
         ("nameless", "kv/range", "", "user name is empty"),
-        ("admin", "kv/range", &token, BAR),
+        ("stranger", "kv/range", &token, BAR),
         ("nameless", "kv/range", &token, BAR),
         ("root", "auth/user/list", "", r#"["app","root"]"#),
         ("root", "auth/user/list", &token, "permission denied"),
@@ -156,7 +158,7 @@ fn a_client_without_a_common_name_is_renewed_and_revoked_by_its_name() {
 }
 
 #[test]
-fn members_join_after_the_printed_commands_and_the_cas_are_replaced() {
+fn members_join_without_a_user_for_the_issuer_and_the_cas_are_replaced() {
     let certs = CertDir::new();
     let addresses: [Addresses; 3] = [(); 3].map(|()| (address::reserve(), address::reserve()));
     let mut members = vec![enrol::found(&certs, addresses[0])];
@@ -167,15 +169,7 @@ fn members_join_after_the_printed_commands_and_the_cas_are_replaced() {
         let home = certs.home.dir().join(name);
         let token = enrol::token(&certs, &issuer, "member", name, &[]);
         let urls = [format!("--client-url={}", url(addr.0)), format!("--peer-url={}", url(addr.1))];
-        let join = || enrol::join(&home, &token, &[&urls[0], &urls[1], "--timeout=2m"]);
-        if name == "m2" {
-            let refused = join().stderr;
-            let commands: Vec<_> =
-                refused.lines().filter_map(|line| line.strip_prefix("  etcdctl ")).collect();
-            assert_eq!(commands.len(), 3, "{refused}");
-            users.as_root(&commands);
-        }
-        join().good();
+        enrol::join(&home, &token, &[&urls[0], &urls[1], "--timeout=2m"]).good();
         members.push(enrol::start(&home));
     }
     eventually("three voters", || {
@@ -262,32 +256,6 @@ fn the_roles_for_backups_and_joins_grant_nothing_else() {
     users.assert_denied("backup", &format!("{add} --learner"));
     users.assert_denied("backup", "member promote 1");
     users.assert_denied("joiner", &format!("snapshot save {}", certs.path("stolen.db").display()));
-}
-
-#[test]
-fn a_file_of_users_keeps_those_of_the_package() {
-    let certs = CertDir::ready();
-    certs.run(&["issue", "client", "root"]).good();
-    let server = certs.server_with(&[QUICK_PASSWORDS]);
-    let users = Users { certs: &certs, url: server.url() };
-    let apply = |client, text| {
-        std::fs::write(certs.path("users.yaml"), text).unwrap();
-        let mut command = Kind::Ours.etcdctl(&users.url);
-        command.args(certs.client_flags(client)).args(["auth", "apply"]);
-        CommandOutput::of(&command.arg(certs.path("users.yaml")).output().unwrap())
-    };
-    apply("admin", "users: {web: []}").good();
-    apply("admin", "users: {web: [], admin: [root]}").good();
-    apply("root", "users: {web: []}").good();
-    for text in ["users: {web: [], admin: []}", "users: {web: [], etcd-issuer: []}"] {
-        let refused = apply("root", text);
-        assert!(
-            refused.code == Some(1) && refused.stderr.contains("Loss of access"),
-            "{refused:?}"
-        );
-    }
-    assert_eq!(users.run("admin", "user list").good().stdout, "admin\netcd-issuer\nroot\nweb\n");
-    assert!(users.run("admin", "user get etcd-issuer").stdout.ends_with("Roles: etcd:join\n"));
 }
 
 /// The command of `etcd-backup.service`, with the variables that the manual gives it.

@@ -461,15 +461,34 @@ def debian_cluster_with_own_ca(lab: Lab) -> None:
     enable_authentication(lab)
 
 
+@chapter
+def denies_the_old_admin(lab: Lab) -> None:
+    """The old CA has issued a certificate with the name of ours, and the cluster has no such user."""
+    db1 = lab[1]
+    OUTSIDE.run(f"""cd {CLIENT} && openssl req -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN=admin -CA ca.crt -CAkey ca.key \
+        -addext basicConstraints=CA:false -keyout old-admin.key -out old-admin.crt""")
+    files = (CLIENT_FILES[0], CLIENT / "old-admin.crt", CLIENT / "old-admin.key")
+    users = db1.ask("user list")
+    for command in ("etcd init --name db1 --address 10.0.0.5 --now && etcdctl get first", "etcd cert transition abort"):
+        db1.run(command)
+        lab.wait_until_whole()
+        for host in lab.three():
+            OUTSIDE.fails(host.etcdctl("get first", files), "permission denied")
+        require(db1.ask("user list") == users, f"`{command}` has changed the users")
+
+
 def secure_without_key(lab: Lab) -> None:
     debian_cluster_with_own_ca(lab)
+    denies_the_old_admin(lab)
     old_tls = lab.tls
     lab.writer.take_pause()
     lab[1].run("etcd init --name db1 --address 10.0.0.5 --now")
     for number in (2, 3):
         join(lab, lab[number])
     has_kept_writing(lab)
+    users = lab[1].ask("user list")
     ends_without_a_restart(lab, old_tls, 'with the old certificate "etcd"', "etcd")
+    require(lab[1].run("etcdctl user list").split() == users.split() == ["etcd", "root"], "a user has been added")
     lab.ends_well(*lab.three())
 
 

@@ -16,7 +16,7 @@ from setups import token_in
 APP, EARLY, JOB, PREVIOUS_JOB = Holder("app"), Holder("early"), Holder("job"), Holder("job", "previous")
 MASTER_KEY = "/etc/etcd/encryption.key"
 FORMED = WORK / "formed"
-USERS = {"root": "root", "admin": "root", "writer": "root", "etcd-issuer": "etcd:join", "backup": "etcd:snapshot"}
+USERS = {"root": "root", "writer": "root", "backup": "etcd:snapshot"}
 
 
 def on_disk(number: int, name: str = "admin") -> Holder:
@@ -56,7 +56,7 @@ def form_used_cluster(lab: Lab) -> None:
     db1.run("etcd cert init --name db1 --address 10.0.0.5 --now")
     db2.run(f"etcd cert join {db1.token('--role member --name db2')} --now")
     db3.run(f"etcd cert join {db1.token('--role member --name db3 --can-issue')} --now")
-    db2.run("etcdctl role add etcd:join && etcdctl role add etcd:snapshot")
+    db2.run("etcdctl role add etcd:snapshot")
     for user, role in USERS.items():
         db2.run(f"etcdctl user add {user} --no-password && etcdctl user grant-role {user} {role}")
     db2.run("etcdctl auth enable")
