@@ -7,6 +7,7 @@ use tokio::sync::watch;
 
 use etcd_base::types::revision::Revision;
 use etcd_proto::mvccpb::KeyValue;
+use etcd_state::auth::ReadAccess;
 use etcd_state::mvcc::holds::Hold;
 use etcd_state::mvcc::recent_events::RevisionEvents;
 use etcd_state::reader::{Change, Changes, Choose};
@@ -45,8 +46,8 @@ pub trait Source: Send + Sync + 'static {
     /// See [`Reader::auth_changes`].
     fn auth_changes(&self) -> watch::Receiver<()>;
 
-    /// Whether authentication is enabled, and has no such user.
-    fn is_deleted(&self, user: &str) -> bool;
+    /// See [`etcd_state::auth::Auth::read_access`].
+    fn read_access(&self, user: Option<&Arc<str>>) -> ReadAccess;
 
     /// The events of all revisions after `revision`, in order, from the in-memory cache; `None` if
     /// the cache does not reach back that far.
@@ -95,9 +96,8 @@ impl Source for Reader {
         Self::auth_changes(self)
     }
 
-    fn is_deleted(&self, user: &str) -> bool {
-        let auth = self.auth();
-        auth.is_enabled() && auth.user(user).is_none()
+    fn read_access(&self, user: Option<&Arc<str>>) -> ReadAccess {
+        self.auth().read_access(user)
     }
 
     fn recent(&self, revision: i64) -> Option<Vec<Arc<RevisionEvents>>> {

@@ -14,6 +14,7 @@ use super::lag::Watchers;
 use super::large_revision::{Step, Transfer};
 use super::limits::MEMORY_RETRY;
 use super::metrics::Metrics;
+use super::permissions::Grant;
 use super::response;
 use super::send_queue::{SendQueue, Totals};
 use super::stream::{StreamOptions, WatchStream};
@@ -287,7 +288,7 @@ impl Inner {
             self.dispatch_pending();
         }
         let mut table = self.table.lock();
-        if table.refuse_forbidden(stream, &*self.source) {
+        if table.refuse_forbidden(stream, request, &*self.source) {
             return;
         }
         if table.create(stream, request, self.store()) {
@@ -301,9 +302,11 @@ impl Inner {
         }
     }
 
-    pub(super) fn set_user(&self, stream: u32, user: Arc<str>) {
-        if let Some(entry) = self.table.lock().streams.get_mut(stream) {
-            entry.user = Some(user);
+    pub(super) fn set_user(&self, stream: u32, user: Option<Arc<str>>) {
+        if let Some(entry) = self.table.lock().streams.get_mut(stream)
+            && entry.grant.as_ref().is_none_or(|grant| grant.user != user)
+        {
+            entry.grant = Some(Grant::of(user));
         }
     }
 

@@ -11,7 +11,6 @@
 //! [`WatchStream`] is polled by its connection.
 
 mod catchup;
-mod deleted_users;
 mod encoded;
 mod event_source;
 mod group;
@@ -23,6 +22,7 @@ mod lag;
 mod large_revision;
 pub mod limits;
 mod metrics;
+mod permissions;
 mod previous;
 mod response;
 mod send_queue;
@@ -39,4 +39,5 @@ pub use encoded::Output;
 pub use hub::Hub;
 pub use lag::LaggingWatcher;
 pub use large_revision::Failure;
+pub use response::is_forbidden;
 pub use stream::{StreamOptions, WatchStream};

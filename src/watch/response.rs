@@ -45,6 +45,11 @@ pub(super) fn forbidden(revision: i64, id: i64) -> WatchResponse {
     WatchResponse { cancel_reason: PERMISSION_DENIED.to_owned(), ..canceled(revision, id) }
 }
 
+/// Whether a response ends or refuses a watcher for lack of permission.
+pub fn is_forbidden(response: &WatchResponse) -> bool {
+    response.canceled && response.cancel_reason == PERMISSION_DENIED
+}
+
 /// The cancellation of a compacted watcher. As in etcd, its header revision is zero.
 pub(super) fn compacted(id: i64, compact_revision: i64) -> WatchResponse {
     WatchResponse { canceled: true, compact_revision, ..response(0, id) }

@@ -87,8 +87,9 @@ impl WatchStream {
         self.send_queue.set_account(account);
     }
 
-    /// Makes each watcher end once `user` is deleted.
-    pub fn set_user(&mut self, user: Arc<str>) {
+    /// Makes each watcher end once `user` may no longer read its range. For `None`, that is when
+    /// authentication is enabled. Without this call, no permissions apply to the stream.
+    pub fn set_user(&mut self, user: Option<Arc<str>>) {
         if let Some(number) = self.number {
             self.hub.set_user(number, user);
         }

@@ -7,6 +7,7 @@ use tokio::sync::watch;
 
 use super::limits::WATCHER_BYTES;
 use super::metrics::Metrics;
+use super::permissions::Grant;
 use super::response;
 use super::send_queue::{EventIndexes, Item, Part, Revision, SendQueue};
 use super::slab::Slab;
@@ -26,9 +27,9 @@ const ENDED: u32 = u32::MAX;
 pub(super) struct Entry {
     pub(super) send_queue: Arc<SendQueue>,
     pub(super) client: ClientIdentity,
-    /// The user whose deletion ends the watchers.
-    pub(super) user: Option<Arc<str>>,
-    ids: BTreeMap<i64, u32>,
+    /// `None` if no user or role limits the watchers.
+    pub(super) grant: Option<Grant>,
+    pub(super) ids: BTreeMap<i64, u32>,
     next_id: i64,
     range_bytes: usize,
     /// The first watch ID whose progress notification did not fit in the queue; the next tick
@@ -101,7 +102,7 @@ impl WatcherTable {
         let entry = Entry {
             send_queue,
             client: ClientIdentity::default(),
-            user: None,
+            grant: None,
             ids: BTreeMap::new(),
             next_id: 0,
             range_bytes: 0,

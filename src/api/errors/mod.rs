@@ -243,6 +243,11 @@ pub(crate) fn watch_interrupted() -> Status {
     )
 }
 
+/// After this code, clients log in if they can, and resume their watchers as that user.
+pub(crate) fn watch_needs_login() -> Status {
+    Status::unavailable("etcdserver: authentication was enabled; log in and watch again")
+}
+
 pub(crate) fn snapshot_not_read() -> Status {
     let status = Status::deadline_exceeded(
         "etcdserver: the snapshot was read too slowly; save it on a machine nearer to this member",

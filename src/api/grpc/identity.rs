@@ -31,6 +31,7 @@ use etcd_proto::load::Traffic;
 use etcd_state::auth::Caller;
 use etcd_state::logins::TokenOwner;
 use etcd_state::{ApplyError, Demand};
+use etcd_watch::WatchStream;
 
 /// A call with this metadata gets it back with the name of its user in hexadecimal digits, unless it
 /// has no user.
@@ -69,6 +70,12 @@ impl CallCredentials {
         let certificate =
             self.certificate().filter(|_| permitted == Ok(Permitted::AsAdministrator));
         Some(Caller::Administrator(certificate?.user().into()))
+    }
+
+    /// The user that a caller without a token is while authentication is enabled.
+    pub(super) fn user_by_certificate(&self, backend: &Backend) -> Option<Arc<str>> {
+        let names_user = self.token.is_none() && backend.certificates_name_users;
+        Some(self.certificate().filter(|_| names_user)?.user().into())
     }
 
     /// Who calls. A stream keeps its user after the token has expired.
@@ -273,9 +280,16 @@ impl LongLivedCaller {
         &self.credentials
     }
 
-    /// The user that [`Self::admit`] has identified. An administrator is none.
-    pub(super) fn name(&self) -> Option<Arc<str>> {
-        self.name.clone()
+    /// Opens a stream whose watchers end when [`Self::admit`] would no longer let them read.
+    pub(super) fn watch_stream(&self, backend: &Backend) -> WatchStream {
+        let mut stream = backend.watch_stream();
+        stream.set_client(self.credentials.client(backend));
+        if self.name.is_some() {
+            stream.set_user(self.name.clone());
+        } else if self.credentials.administrator(backend).is_none() {
+            stream.set_user(self.credentials.user_by_certificate(backend));
+        }
+        stream
     }
 
     /// Checks that the caller has the permission `demand`.

@@ -256,7 +256,7 @@ impl UpstreamStream {
         if response.canceled {
             let id = confirmed.unwrap_or(response.watch_id);
             let Some(UpstreamWatch { group, .. }) = self.watches.remove(&id) else { return };
-            // Only the deletion of its user cancels a running watch with a reason.
+            // Only a lost permission cancels a running watch with a reason.
             let is_forbidden = !response.created && !response.cancel_reason.is_empty();
             let ending = if is_forbidden || response.compact_revision > 0 {
                 WatchEnd::Canceled(Box::new(response))

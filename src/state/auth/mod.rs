@@ -7,12 +7,14 @@
 mod change;
 mod name_map;
 mod range_permissions;
+mod read_access;
 mod store;
 mod stored_role;
 
 use std::sync::Arc;
 
 pub use change::has_no_password;
+pub use read_access::ReadAccess;
 pub use store::Auth;
 pub(super) use store::KeyAccess;
 

@@ -8,7 +8,7 @@ use prost::Message;
 use super::name_map::NameMap;
 use super::range_permissions::Intervals;
 use super::stored_role::{Edit, StoredRole};
-use super::{Caller, ROOT};
+use super::{Caller, ROOT, ReadAccess};
 use crate::error::ApplyError;
 use crate::persistence::changes::Changes;
 use etcd_base::types::range::KeyRange;
@@ -56,7 +56,7 @@ struct UserEntry {
 /// The key ranges that a user may read and write, merged over all its roles.
 #[derive(Debug)]
 pub(crate) struct RangePermissions {
-    read: Intervals,
+    read: Arc<Intervals>,
     write: Intervals,
 }
 
@@ -167,6 +167,19 @@ impl Auth {
         })
     }
 
+    /// What `user` may read now, whenever it has logged in. `None` is a caller without a user.
+    pub fn read_access(&self, user: Option<&Arc<str>>) -> ReadAccess {
+        if !self.enabled {
+            return ReadAccess::default();
+        }
+        let named = |name| Caller::User { name: Arc::clone(name), revision: self.revision };
+        match self.key_access(&user.map_or(Caller::Nobody, named)) {
+            Ok(KeyAccess::All) => ReadAccess::default(),
+            Ok(KeyAccess::Some(keys)) => ReadAccess::limited_to(Arc::clone(&keys.read)),
+            Err(_) => ReadAccess::nothing(),
+        }
+    }
+
     fn permissions(&self, user: &User) -> RangePermissions {
         let granted = |wanted: [Type; 2]| {
             // Compare raw numbers: prost maps an unknown permission type to the first variant,
@@ -178,7 +191,7 @@ impl Auth {
             Intervals::union(some.map(|one| (&one.key, &one.range_end)))
         };
         RangePermissions {
-            read: granted([Type::Read, Type::Readwrite]),
+            read: Arc::new(granted([Type::Read, Type::Readwrite])),
             write: granted([Type::Write, Type::Readwrite]),
         }
     }

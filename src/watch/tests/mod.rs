@@ -1,11 +1,11 @@
 //! The in-memory store and the helpers that the tests of the watch hub share.
 
 mod catchup;
-mod deleted_users;
 mod held_history;
 mod install_snapshot;
 mod large_revision;
 mod many;
+mod permissions;
 mod streams;
 mod unwatched;
 
@@ -28,6 +28,7 @@ use etcd_base::types::revision::Revision;
 use etcd_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use etcd_proto::mvccpb::event::EventType;
 use etcd_proto::mvccpb::{Event, KeyValue};
+use etcd_state::auth::ReadAccess;
 use etcd_state::mvcc::holds::Hold;
 use etcd_state::mvcc::recent_events::RevisionEvents;
 use etcd_state::reader::{Candidate, Change, Changes, Choice, Choose};
@@ -55,7 +56,8 @@ struct State {
     ring_reads: usize,
     /// Whether the newest revision is committed but its events are not published yet.
     late: bool,
-    are_users_deleted: bool,
+    /// The user that may read nothing.
+    denied: Option<&'static str>,
 }
 
 impl State {
@@ -86,7 +88,7 @@ impl Store {
             scanned: 0,
             ring_reads: 0,
             late: false,
-            are_users_deleted: false,
+            denied: None,
         };
         Self {
             state: Arc::new(Mutex::new(state)),
@@ -131,8 +133,8 @@ impl Store {
         revision
     }
 
-    fn delete_users(&self) {
-        self.state.lock().are_users_deleted = true;
+    fn deny(&self, user: &'static str) {
+        self.state.lock().denied = Some(user);
         self.auth_changes.send_replace(());
     }
 
@@ -163,8 +165,9 @@ impl Source for Store {
         self.auth_changes.subscribe()
     }
 
-    fn is_deleted(&self, _: &str) -> bool {
-        self.state.lock().are_users_deleted
+    fn read_access(&self, user: Option<&Arc<str>>) -> ReadAccess {
+        let is_denied = user.is_some_and(|user| self.state.lock().denied == Some(user));
+        if is_denied { ReadAccess::nothing() } else { ReadAccess::default() }
     }
 
     fn published(&self) -> watch::Receiver<i64> {

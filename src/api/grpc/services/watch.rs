@@ -28,7 +28,7 @@ use etcd_proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use etcd_state::Demand;
 use etcd_state::auth::Caller;
 use etcd_watch::limits::MAX_MESSAGE_BYTES;
-use etcd_watch::{Failure, Output, WatchStream};
+use etcd_watch::{Failure, Output, WatchStream, is_forbidden};
 
 pub(crate) fn watch(call: Call) -> Reply {
     let Call { frames, context: call_context } = call;
@@ -50,6 +50,7 @@ pub(crate) fn watch(call: Call) -> Reply {
         watchers,
         waiting: None,
         slowed: None,
+        is_anonymous: false,
     };
     Box::pin(std::future::ready(call_context.stream(watch_call)))
 }
@@ -68,6 +69,8 @@ struct WatchCall {
     waiting: Option<Waiting>,
     /// A request that waits for its client's rate limit.
     slowed: Option<BoxFuture<'static, Result<Bytes, Status>>>,
+    /// Whether the watchers have no user, because they were created while authentication was disabled.
+    is_anonymous: bool,
 }
 
 struct Waiting {
@@ -173,8 +176,17 @@ impl WatchCall {
     ) -> Result<(), Status> {
         let _span = self.credentials.trace().map(|trace| trace.watch(request));
         match admitted {
-            Ok(Caller::User { name, .. }) => self.stream.set_user(name),
-            Ok(Caller::Member | Caller::Administrator(_) | Caller::Nobody) => {}
+            Ok(Caller::User { name, .. }) => {
+                self.is_anonymous = false;
+                self.stream.set_user(Some(name));
+            }
+            // Authentication is disabled, but may be enabled while the watcher runs.
+            Ok(Caller::Nobody) => {
+                let user = self.credentials.user_by_certificate(&self.shared.backend);
+                self.is_anonymous = user.is_none();
+                self.stream.set_user(user);
+            }
+            Ok(Caller::Member | Caller::Administrator(_)) => {}
             Err(refused) => {
                 self.stream.refuse(errors::as_go_prints(&refused));
                 return Ok(());
@@ -231,6 +243,11 @@ impl Stream for WatchCall {
                 Some(Err(Failure::Interrupted)) => return Some(Err(errors::watch_interrupted())),
                 Some(Err(Failure::TooLarge)) => {
                     return Some(Err(errors::watch_response_too_large(MAX_MESSAGE_BYTES)));
+                }
+                Some(Ok(Output::Response(response)))
+                    if this.is_anonymous && is_forbidden(&response) =>
+                {
+                    return Some(Err(errors::watch_needs_login()));
                 }
                 Some(Ok(output)) => output,
             };

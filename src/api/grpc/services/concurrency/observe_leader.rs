@@ -141,7 +141,7 @@ impl Observer {
                     let response = watched.next().await.ok_or_else(errors::stopped)?;
                     self.events = response.events.into();
                     if response.canceled {
-                        // The revision was compacted, or the user was deleted.
+                        // The revision was compacted, or the permission was revoked.
                         self.watched = None;
                     }
                     continue;
@@ -178,11 +178,7 @@ impl Observer {
             None => (&self.queue, Some(FilterType::Nodelete.into())),
         };
         let (key, range_end) = bounds(range);
-        let mut watched = self.shared.backend.watch_stream();
-        watched.set_client(self.caller.credentials().client(&self.shared.backend));
-        if let Some(user) = self.caller.name() {
-            watched.set_user(user);
-        }
+        let mut watched = self.caller.watch_stream(&self.shared.backend);
         watched.create(&WatchCreateRequest {
             key: Bytes::copy_from_slice(key),
             range_end: Bytes::copy_from_slice(range_end),

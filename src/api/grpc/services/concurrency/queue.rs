@@ -183,8 +183,7 @@ impl Waiter {
     /// Waits until the predecessor's or the caller's key is deleted after `revision`, or may have
     /// been.
     async fn wait_for_deletion(&mut self, predecessor: Bytes, revision: i64) -> Result<(), Status> {
-        let mut stream = self.shared.backend.watch_stream();
-        stream.set_client(self.caller.credentials().client(&self.shared.backend));
+        let mut stream = self.caller.watch_stream(&self.shared.backend);
         for key in [predecessor, self.claim.key.clone()] {
             stream.create(&WatchCreateRequest {
                 key,
@@ -198,7 +197,7 @@ impl Waiter {
         loop {
             let response = stream.next().await.ok_or_else(errors::stopped)?;
             // A watcher is cancelled when its revision is compacted, so a deletion may have been
-            // missed.
+            // missed, or when its permission is revoked.
             if response.canceled || !response.events.is_empty() {
                 return Ok(());
             }
