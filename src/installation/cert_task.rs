@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use crate::RotationStep;
+use etcd_base::types::certificate::CertificateRole;
 use etcd_base::types::pki_files::DEFAULT_DIR;
 use etcd_base::types::shell::{shell_path, shell_word};
 
@@ -38,6 +39,7 @@ pub enum CertTask<'a> {
     },
     CreateClientToken {
         name: &'a str,
+        role: CertificateRole,
     },
     ListTokens,
     Serve,
@@ -45,10 +47,12 @@ pub enum CertTask<'a> {
         kind: &'a str,
         name: &'a str,
         force: bool,
+        role: Option<CertificateRole>,
     },
     Sign {
         kind: &'a str,
         file: &'a str,
+        role: Option<CertificateRole>,
     },
     Renew,
     RenewAtNewIssuer {
@@ -83,6 +87,10 @@ impl CertTask<'_> {
     /// A token for one more member, which also issues.
     pub const ADD_ISSUER: Self =
         Self::CreateMemberToken { name: "NAME", can_issue: true, standby: false };
+
+    /// A token for any application.
+    pub const ADD_APPLICATION: Self =
+        Self::CreateClientToken { name: "NAME", role: CertificateRole::Application };
 
     /// The shell command for the certificates in `dir`.
     pub fn command(self, dir: &Path) -> String {
@@ -122,15 +130,20 @@ impl CertTask<'_> {
                 switch(" --can-issue", can_issue),
                 switch(" --standby", standby)
             ),
-            Self::CreateClientToken { name } => {
-                &format!("cert token create --role client --name {}", shell_word(name))
+            Self::CreateClientToken { name, role } => {
+                &format!("cert token create --role {role} --name {}", shell_word(name))
             }
             Self::ListTokens => "cert token list",
             Self::Serve => "cert serve",
-            Self::Issue { kind, name, force } => {
-                &format!("cert issue {kind} {}{}", shell_word(name), switch(" --force", force))
+            Self::Issue { kind, name, force, role } => &format!(
+                "cert issue {kind} {}{}{}",
+                shell_word(name),
+                switch(" --force", force),
+                role_flag(role)
+            ),
+            Self::Sign { kind, file, role } => {
+                &format!("cert sign {kind} {}{}", shell_word(file), role_flag(role))
             }
-            Self::Sign { kind, file } => &format!("cert sign {kind} {}", shell_word(file)),
             Self::Renew => "cert renew",
             Self::RenewAtNewIssuer { applications } => &format!(
                 "cert renew{} --issuer URL-OF-THIS-ISSUER",
@@ -153,6 +166,10 @@ impl CertTask<'_> {
         };
         format!("etcd {words}")
     }
+}
+
+fn role_flag(role: Option<CertificateRole>) -> String {
+    role.map(|role| format!(" --role {role}")).unwrap_or_default()
 }
 
 fn remark(own_dir: &Path) -> &'static str {

@@ -7,6 +7,7 @@ use tokio::time::sleep;
 
 use crate::cas::{CaKeeper, Outcome, SecretCa, Texts, decode, encode, signer};
 use crate::{Pod, RETRY, quiet_log};
+use etcd_base::types::certificate::{CertificateRole, is_issuing_ca_name};
 use etcd_base::types::clock::unix_time;
 use etcd_cluster::renewal::{self, Renewal, issue_chain};
 use etcd_pki::certs::{
@@ -104,9 +105,7 @@ impl Issuer {
                 if Some(&ca) != tls.trusted_ca_file.as_ref() {
                     write_if_changed(&ca, for_clients)?;
                 }
-                signer
-                    .renew_files(&self.leaf(ROOT, Purpose::Client, &[]), &certificate, &key)
-                    .await?;
+                signer.renew_files(&self.client(ROOT, signer), &certificate, &key).await?;
             }
             signer
                 .renew_files(&self.leaf(self.pod.name(), purpose, hosts), certificate, key)
@@ -116,10 +115,22 @@ impl Issuer {
         // One Secret that is missing must not keep the others from being renewed.
         let mut result = Ok(());
         for (user, secret) in &set.client_secrets {
-            let leaf = self.leaf(user, Purpose::Client, &[]);
+            let leaf = self.client(user, &client_ca);
             result = result.and(self.renew_secret(secret, &leaf, &client_ca, for_clients).await);
         }
         result
+    }
+
+    /// Root is the administrator, and every other user an application. A CA that the operator has
+    /// supplied from elsewhere confers no role, and its name constraints could forbid that SAN.
+    fn client(&self, user: &str, signer: &SecretCa<'_>) -> Leaf {
+        let role = if user == ROOT {
+            CertificateRole::Administrator
+        } else {
+            CertificateRole::Application
+        };
+        let is_built_in = is_issuing_ca_name(&signer.info.common_name);
+        self.leaf(user, Purpose::Client, &[]).with_role(is_built_in.then_some(role))
     }
 
     fn leaf(&self, name: &str, purpose: Purpose, hosts: &[&str]) -> Leaf {

@@ -165,7 +165,7 @@ pub(super) fn next_steps(config: &Config, served_before: bool) {
     tracing::info!(
         "try-it" = format!("etcdctl --endpoints {endpoint}{flags} put foo bar"),
         "let-a-program-in" =
-            CertTask::Issue { kind: "client", name: "NAME", force: false }.command(dir),
+            CertTask::Issue { kind: "client", name: "NAME", force: false, role: None }.command(dir),
         "see-what-ends-when" = CertTask::Status.command(dir),
         "started a new member; run these commands as root, or as the owner of the CA keys"
     );

@@ -13,7 +13,7 @@ use crate::machine::Machine;
 use crate::machine::settings::is_foreign;
 use crate::user_certificate;
 use etcd_base::args::Flag;
-use etcd_base::types::certificate::{GENERATION_DOMAIN, HOLDER_DOMAIN};
+use etcd_base::types::certificate::{GENERATION_DOMAIN, HOLDER_DOMAIN, is_role_mark};
 use etcd_base::types::hash::sha256;
 use etcd_base::types::pki_files::DEFAULT_DIR;
 use etcd_base::types::shell::{shell_path, shell_word};
@@ -177,6 +177,11 @@ pub(crate) fn sans(args: &Args, flag: &Flag<Vec<String>>) -> Result<Vec<String>,
     if let Some(name) = names.iter().find(states_holder) {
         return Err(CommandError::Usage(format!(
             "--san: {name:?} states the holder of another certificate; leave the name out"
+        )));
+    }
+    if let Some(name) = names.iter().find(|name| is_role_mark(name)) {
+        return Err(CommandError::Usage(format!(
+            "--san: {name:?} would state a role, which only --role does; leave the name out"
         )));
     }
     let letter = |letter: char| letter.is_ascii_alphanumeric() || "-_.*".contains(letter);

@@ -6,6 +6,7 @@ pub(crate) mod context;
 pub mod copied_ca;
 pub(crate) mod gitignore;
 mod handshake;
+pub(crate) mod role;
 
 use std::ffi::OsString;
 

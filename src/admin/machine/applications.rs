@@ -15,7 +15,7 @@ use serde_json::json;
 use super::systemctl;
 use crate::application::{Application, DEFAULT_DIR, files_in, protected};
 use crate::args::Args;
-use crate::cert::context;
+use crate::cert::{context, role};
 use crate::error::CommandError;
 use crate::flags::PKI_DIR;
 use crate::report::Report;
@@ -26,8 +26,8 @@ use etcd_base::types::hex::hex;
 use etcd_base::types::pki_files;
 use etcd_base::types::shell::shell_path;
 use etcd_pki::certs::{
-    Action, CertError, Layout, New, Owner, Purpose, Step, lock_dir, make_dir, read, write_all,
-    write_json,
+    Action, CertError, CertificateRole, Layout, New, Owner, Purpose, Step, lock_dir, make_dir,
+    read, write_all, write_json,
 };
 
 pub(crate) const APPLICATIONS_DIR: Flag<String> = Flag::new(
@@ -193,13 +193,15 @@ impl Registration {
             .args(issuers.iter().map(|url| format!("--issuer={url}")));
         run(command.stdout(Stdio::null())).map_err(|why| {
             let Application { name, pki_dir, uid, gid, .. } = &self.application;
+            let role = role::in_file(&self.application.files().certificate);
+            let role = role.unwrap_or(CertificateRole::Application);
             format!(
                 "the certificate renewal in {} has failed ({why}). If the certificate has expired or \
                  was revoked, run `{}` on a machine that has the CA keys, and then `{}` on this \
                  machine. If the application no longer exists, delete this registration file to \
                  stop the renewals",
                 pki_dir.display(),
-                CertTask::CreateClientToken { name }.without_dir(),
+                CertTask::CreateClientToken { name, role }.without_dir(),
                 CertTask::JoinAsApplication { owner: &format!("{uid}:{gid}") }.command(pki_dir)
             )
         })

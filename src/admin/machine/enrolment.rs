@@ -228,8 +228,7 @@ impl<'a> Enrolment<'a> {
                 "the private key; it stays on this machine",
             )?);
             new.push(New::private(&files.key, key.secret().expose(), owner));
-            let what = format!("{} {:?}", leaf.purpose.describe(), leaf.common_name);
-            steps.push(step(&files.certificate, certificate, &what)?);
+            steps.push(step(&files.certificate, certificate, &leaf.describe(certificate))?);
             new.push(New::public(&files.certificate, certificate, owner));
         }
         let lock = lock_dir(layout.dir())?;

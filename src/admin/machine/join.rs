@@ -2,6 +2,7 @@
 
 use crate::args::Args;
 use crate::cert::context::{self, Context};
+use crate::cert::role;
 use crate::error::CommandError;
 use crate::flags::{ADDRESS, KEY_TYPE, NOW, SAN};
 use crate::handler::{command, perform_as};
@@ -21,7 +22,7 @@ use etcd_command::Command;
 use etcd_command::guard::{ACCEPT_LOSS, DRY_RUN, Harm, Plan, YES};
 use etcd_config::MemberFile;
 use etcd_installation::{Advice, CertTask};
-use etcd_pki::certs::{Layout, Purpose, Step};
+use etcd_pki::certs::{CertificateRole, Layout, Purpose, Step};
 use etcd_pki::issuer::{Role, Token};
 
 flags! { pub(crate) FLAGS + [ADDRESS, NOW, SAN, KEY_TYPE, CONFIG_FILE, DRY_RUN, YES, ACCEPT_LOSS];
@@ -101,7 +102,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         Role::Member if applications::FLAGS.iter().any(|flag| args.is_given(flag)) => {
             Err(CommandError::Usage(
                 "the token is for a member; an application needs a token created with --role \
-                 client"
+                 application"
                     .to_owned(),
             ))
         }
@@ -154,6 +155,8 @@ fn without_token(args: &Args, context: &Context) -> Result<Report, CommandError>
         let machine = Machine::find(context::layout(args)?, file, context)?;
         return Member::plan_on(machine, None, args, context)?.join(true);
     }
+    let role = login.as_ref().and_then(|login| role::in_file(&login.files(&layout).certificate));
+    let role = role.unwrap_or(CertificateRole::Application);
     let problem = match login {
         None => format!("no client has joined in {}", layout.dir().display()),
         Some(login) => match client_problem(&login.name, &layout, args, context)? {
@@ -161,7 +164,7 @@ fn without_token(args: &Args, context: &Context) -> Result<Report, CommandError>
             Some(problem) => problem,
         },
     };
-    let create = CertTask::CreateClientToken { name: "NAME" }.without_dir();
+    let create = CertTask::CreateClientToken { name: "NAME", role }.without_dir();
     Err(CommandError::NeedsToken(format!("{problem}; pass a token, which `{create}` creates")))
 }
 
@@ -178,7 +181,9 @@ fn join_as_client(token: &Token, args: &Args, context: &Context) -> Result<Repor
     let force = args.on(&FORCE);
     let root = Root::of(token, &layout);
     let is_repeated = Joined::read(&layout).has(token) && !force;
+    let present_role = role::in_file(&layout.pair(Purpose::Client, &token.name).certificate);
     if (is_repeated || (args.on(&IF_NEEDED) && root == Root::Same))
+        && token.client_role.is_none_or(|role| present_role == Some(role))
         && let Some(login) = Login::read(&layout)
         && client_problem(&token.name, &layout, args, context)?.is_none()
     {
@@ -235,7 +240,7 @@ fn keep_client(
         plan.change(format!("register {:?} for automatic certificate renewal", login.name));
     }
     if let Some(mut preview) = args.guard(&plan)? {
-        preview.enrolled(&login.name, Role::Client);
+        report_client(login, layout, &mut preview);
         return Ok(preview);
     }
     let registration = Registration::prepare(&login.name, layout, args)?;
@@ -266,14 +271,16 @@ fn complete_client(
         )),
     };
     report.steps(&steps);
-    report.enrolled(&login.name, Role::Client);
+    report_client(login, layout, &mut report);
+    let trial = role::trial_command(role::in_file(&login.files(layout).certificate));
     if context::home_layout(args, context).is_some() {
-        report.next(&[
-            "test the connection (etcdctl finds and renews the certificate automatically):\netcdctl get foo"
-                .to_owned(),
-        ]);
+        report.next(&[format!(
+            "test the connection (etcdctl finds and renews the certificate automatically):\netcdctl {trial}"
+        )]);
     } else {
-        let usage = how_to_use(layout, &login.name, &login.endpoints);
+        let endpoints = login.endpoints.join(",");
+        let etcdctl = context::etcdctl(&endpoints, &layout.root(), &login.files(layout));
+        let usage = format!("try the connection:\n{etcdctl} {trial}");
         report.next(&Vec::from_iter(renewal.into_iter().chain([usage])));
     }
     Ok(report)
@@ -304,10 +311,9 @@ fn reached(token: &Token, advertised: Vec<String>) -> Vec<String> {
     token.issuers.iter().map(|issuer| Url::https(issuer.host(), 2379).to_string()).collect()
 }
 
-fn how_to_use(layout: &Layout, name: &str, endpoints: &[String]) -> String {
-    let files = layout.pair(Purpose::Client, name);
-    format!(
-        "try the connection:\n{} get foo",
-        context::etcdctl(&endpoints.join(","), &layout.root(), &files)
-    )
+fn report_client(login: &Login, layout: &Layout, report: &mut Report) {
+    report.enrolled(&login.name, Role::Client);
+    if let Some(role) = role::in_file(&login.files(layout).certificate) {
+        report.set("client_role", role.as_str().into());
+    }
 }

@@ -108,7 +108,7 @@ fn encrypted() -> (String, String) {
                  certificates in {DEFAULT_DIR}"
             ),
             "use sudo, or get your own certificate, which etcdctl then uses automatically: etcd \
-             join $(sudo etcd cert token create --role client --name $USER)",
+             join $(sudo etcd cert token create --role administrator --name $USER)",
         );
     }
     hint(

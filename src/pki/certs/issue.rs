@@ -10,7 +10,7 @@ use time::OffsetDateTime;
 
 use super::key::{KeyType, Secret};
 use super::{CertError, CertificateInfo};
-use etcd_base::types::certificate::{CertificateRole, name_of};
+use etcd_base::types::certificate::{ADMIN, CertificateRole, ISSUER_USER, is_role_mark, name_of};
 use etcd_base::types::hash::sha1;
 use etcd_base::types::schedule;
 
@@ -65,6 +65,17 @@ impl Validity {
     }
 }
 
+/// Refuses a name whose etcd user usually has an administrator's rights, unless those are asked for.
+pub fn check_client_name(name: &str, role: CertificateRole) -> Result<(), CertError> {
+    let is_privileged = ["root", ADMIN, ISSUER_USER].contains(&name);
+    if is_privileged && role != CertificateRole::Administrator {
+        let detail = "the name is reserved for administrators; choose another name, or pass --role \
+            administrator if the holder may do everything";
+        return Err(CertError::Name { name: name.to_owned(), detail });
+    }
+    Ok(())
+}
+
 /// The parameters of a leaf certificate.
 #[derive(Clone, Debug)]
 pub struct Leaf {
@@ -88,13 +99,31 @@ impl Leaf {
         is_client.then(|| CertificateRole::of(&self.common_name, &self.hosts))
     }
 
-    /// The same leaf with the SAN of its role, which the renewal of an older certificate lacks.
-    pub fn with_stated_role(&self) -> Self {
+    /// The same leaf, stating this role and no other.
+    #[must_use]
+    pub fn with_role(&self, role: Option<CertificateRole>) -> Self {
+        let mark = role.map(CertificateRole::mark);
         let mut leaf = self.clone();
-        leaf.hosts.extend(
-            self.role().map(CertificateRole::mark).filter(|mark| !self.hosts.contains(mark)),
-        );
+        leaf.hosts.retain(|host| !is_role_mark(host) || Some(host) == mark.as_ref());
+        leaf.hosts.extend(mark.filter(|mark| !self.hosts.contains(mark)));
         leaf
+    }
+
+    /// The same leaf with the SAN of its role, which the renewal of an older certificate lacks. A
+    /// server or a member gets none.
+    #[must_use]
+    pub fn with_stated_role(&self) -> Self {
+        self.with_role(self.role())
+    }
+
+    /// For a command's output, with the role that the PEM `certificate` of this leaf has.
+    pub fn describe(&self, certificate: &str) -> String {
+        let chain = CertificateInfo::from_pem("", certificate).unwrap_or_default();
+        let what = format!("{} {:?}", self.purpose.describe(), self.name());
+        match chain.first().and_then(CertificateInfo::client_role) {
+            Some(role) => format!("{what} ({role})"),
+            None => what,
+        }
     }
 
     pub(super) fn params(&self, key: &impl PublicKeyData) -> Result<CertificateParams, CertError> {

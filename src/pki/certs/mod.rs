@@ -19,7 +19,7 @@ pub use auto::{Pair, ensure_self_signed};
 pub use ca::Ca;
 pub use chains::Chains;
 pub use crl_file::{RevocationList, Revoked};
-pub use issue::{Issued, Leaf, Purpose, Validity};
+pub use issue::{Issued, Leaf, Purpose, Validity, check_client_name};
 pub use key::{Key, KeyType, Secret};
 pub use names::{full_name, host_name, own_names};
 pub(crate) use pki::renewal_marks;
@@ -39,8 +39,8 @@ pub use verdict::{Cas, Present, Reason, TrustState, Verdict, Wanted, verdict};
 use std::path::PathBuf;
 
 pub use etcd_base::types::certificate::{
-    CertificateInfo, ISSUER_NAME, ISSUER_USER, InvalidCertificate, is_reserved, issuer_mark,
-    member_mark,
+    CertificateInfo, CertificateRole, ISSUER_NAME, ISSUER_USER, InvalidCertificate, is_reserved,
+    issuer_mark, member_mark,
 };
 
 /// Why a certificate could not be issued, read or written.

@@ -52,6 +52,9 @@ impl AuditedCall {
     fn certificate(&mut self, prefix: &str, certificate: &CertificateInfo) {
         self.text(&format!("{prefix}_subject"), &certificate.subject);
         self.text(&format!("{prefix}_serial"), &hex(&certificate.serial));
+        if let Some(role) = certificate.client_role() {
+            self.text(&format!("{prefix}_role"), role.as_str());
+        }
     }
 
     /// Runs `work` and records its result, to which `describe` adds.

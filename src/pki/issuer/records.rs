@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::certs::{
     CertError, New, Pki, member_mark, read, read_json, remove_file, write_all, write_json,
 };
-use etcd_base::types::certificate::Scope;
+use etcd_base::types::certificate::{CertificateRole, Scope};
 use etcd_base::types::hash::sha256;
 use etcd_base::types::hex::hex;
 
@@ -61,6 +61,9 @@ pub struct Record {
     /// SHA-256 of the secret. The secret has 32 random bytes, so it needs no slow hash.
     pub secret_sha256: String,
     pub role: Role,
+    /// The role of a client that is no application. Read it with [`Self::certificate_role`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_role: Option<CertificateRole>,
     /// The common name of the certificates issued for the join token, and the new member's name.
     pub name: String,
     /// The SANs in addition to `name` and the loopback names. If empty, the SANs of the CSR are
@@ -88,6 +91,12 @@ pub struct Record {
 }
 
 impl Record {
+    /// The role that the token's certificate gets; `None` for a member.
+    pub fn certificate_role(&self) -> Option<CertificateRole> {
+        (self.role == Role::Client)
+            .then(|| self.client_role.unwrap_or(CertificateRole::Application))
+    }
+
     /// Whether the member that joined with the token is a learner that the issuer should promote.
     pub fn waits(&self) -> bool {
         matches!(self.member, Some((_, Membership::Learner))) && !self.revoked && !self.standby

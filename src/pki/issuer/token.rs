@@ -6,6 +6,7 @@ use prost::Message;
 use zeroize::Zeroizing;
 
 use super::records::Role;
+use etcd_base::types::certificate::CertificateRole;
 use etcd_base::types::hash::sha256;
 use etcd_base::types::url::Url;
 use etcd_proto::enrol as proto;
@@ -32,6 +33,8 @@ pub struct Token {
     /// The join token's secret, which authenticates its holder. The issuer stores only a hash.
     pub secret: Zeroizing<Vec<u8>>,
     pub role: Role,
+    /// The role that a client will get, if the token states one. The issuer goes by its record.
+    pub client_role: Option<CertificateRole>,
     /// The joining machine's name: the common name of its certificates, and its member name.
     pub name: String,
     /// Whether the joining machine also gets the keys of the issuing CAs.
@@ -73,6 +76,7 @@ impl Token {
             id: self.id.clone(),
             secret: self.secret.to_vec().into(),
             role: self.role.as_str().to_owned(),
+            client_role: self.client_role.map(|role| role.to_string()).unwrap_or_default(),
             name: self.name.clone(),
             can_issue: self.can_issue,
             standby: self.standby,
@@ -128,6 +132,7 @@ impl Token {
             id: message.id,
             secret: message.secret.to_vec().into(),
             role,
+            client_role: CertificateRole::parse(&message.client_role),
             name: message.name,
             can_issue: message.can_issue,
             standby: message.standby,
@@ -147,6 +152,7 @@ mod tests {
             id: "0011223344556677".to_owned(),
             secret: vec![2; HASH_BYTES].into(),
             role: Role::Member,
+            client_role: None,
             name: "db2".to_owned(),
             can_issue: true,
             standby: true,

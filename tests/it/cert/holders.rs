@@ -45,7 +45,7 @@ fn the_first_members_name_covers_what_it_had_before_it_got_that_name() {
     let certs = CertDir::ready();
     certs.run(&["renew", "--force"]).good();
     certs.run(&["init", "--name=m1", "--config-out=etcd.conf.yml"]).good();
-    certs.run(&["issue", "client", "admin", "--out=laptop"]).good();
+    certs.run(&["issue", "client", "admin", "--out=laptop", "--role=administrator"]).good();
     let count = |words: &[&str]| certs.run(words).good().stdout.lines().count() - 1;
     assert_eq!([count(&["list"]), count(&["list", "m1"])], [10, 9]);
     certs.run(&["revoke", "m1", "--accept-loss=quorum,access"]).good();

@@ -36,6 +36,7 @@ mod rejoin;
 mod renewal;
 mod repeated_join;
 mod revocation;
+mod roles;
 mod rotation;
 mod running_server;
 mod service_users;

@@ -51,7 +51,7 @@ fn the_signer_says_what_a_certificate_is_good_for() {
     signer.run(&["sign", "client", &csr, "--name", "app", "--san", "app.example"]).good();
     let row = node.run(&["status", "pki/server.crt"]).good().stdout;
     let row = row.lines().nth(1).unwrap();
-    assert!(row.contains("  client  ") && row.contains("  app.example  "), "{row}");
+    assert!(row.contains("  client,application  ") && row.contains("  app.example  "), "{row}");
     std::fs::write(node.path("bad.csr"), node.read("server.csr").replace("MI", "MJ")).unwrap();
     let bad = node.path("bad.csr").display().to_string();
     let refused = signer.run(&["sign", "server", &bad]);

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use etcd::certs::{CertificateInfo, CertificateRole};
 use serde_json::Value;
 use tempfile::{NamedTempFile, TempDir};
 
@@ -145,6 +146,12 @@ async fn open_pod(version: &str) {
     sample.as_app(&set, &["put", "app/a", "today"]).good();
     let refusal = sample.as_app(&set, &["put", "first", "today"]);
     assert!(refusal.stderr.contains("permission denied"), "{refusal:?}");
+
+    until("root's certificate to become an administrator's", async || {
+        let chain = CertificateInfo::from_pem("", &set.api.get(ROOT_SECRET, "tls.crt")?).unwrap();
+        (chain[0].role() == Some(CertificateRole::Administrator)).then_some(())
+    })
+    .await;
 
     // A rollback requests the first of the sample's two restores again, which must not run.
     set.api.patch(RECORD, &[("restore", Some("one"))]);

@@ -83,6 +83,8 @@ async fn given_cas_are_used_once_they_have_their_keys_and_can_be_replaced() {
     set.voters(1).await;
     assert_eq!(set.api.get(ROOT_SECRET, "ca.crt").unwrap(), clients.certificate());
     let old = set.mount(ROOT_SECRET);
+    // The name constraints of such a CA could forbid the SAN of a role.
+    assert_eq!(certificates_in(old.cert_file.as_ref().unwrap())[0].hosts, [""; 0]);
 
     // The first CA of a bundle signs, and all are trusted.
     let bundle = format!("{}{}", next.certificate(), clients.certificate());

@@ -1,5 +1,6 @@
 //! The first start of a StatefulSet.
 
+use etcd::certs::{CertificateRole, certificates_in};
 use etcd::config::Tls;
 
 use crate::support::statefulset::api::{APP_SECRET, CA_SECRET, RECORD, ROOT_SECRET};
@@ -33,6 +34,9 @@ async fn pods_found_one_cluster_with_mutual_tls_once_all_are_known_to_be_empty()
     until("the Secret of app", async || set.api.get(APP_SECRET, "tls.crt")).await;
     let root = set.mount(ROOT_SECRET);
     let app = set.mount(APP_SECRET);
+    let roles = [&root, &app].map(|tls| certificates_in(tls.cert_file.as_ref().unwrap())[0].role());
+    assert_eq!(roles, [CertificateRole::Administrator, CertificateRole::Application].map(Some));
+    set.ensure(0, &["role", "add", "without-authentication"]).await;
     let sibling = set.peer_files(1);
     let anonymous = Tls { cert_file: None, key_file: None, ..root.clone() };
     let served = until("a client's admission", async || set.admits(0, client, &app).await).await;

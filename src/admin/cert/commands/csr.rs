@@ -6,6 +6,7 @@ use std::path::Path;
 use crate::args::Args;
 use crate::cert::context::{self, Context, timestamp};
 use crate::cert::copied_ca;
+use crate::cert::role::{self, ROLE};
 use crate::error::CommandError;
 use crate::flags::{FORCE, KEY_TYPE, SAN, TTL};
 use crate::handler::{command, perform};
@@ -15,8 +16,9 @@ use etcd_base::types::hex::hex;
 use etcd_command::Command;
 use etcd_installation::CertTask;
 use etcd_pki::certs::{
-    Action, Key, Leaf, Lifetimes, New, Owner, Pki, Present, Purpose, Request, Step, Validity,
-    Wanted, check_name, is_reserved, own_names, read, read_pem, sibling, verdict, write_all,
+    Action, CertificateInfo, CertificateRole, Key, Leaf, Lifetimes, New, Owner, Pki, Present,
+    Purpose, Request, Step, Validity, Wanted, check_client_name, check_name, is_reserved,
+    own_names, read, read_pem, sibling, verdict, write_all,
 };
 
 flags! { CSR_FLAGS + [SAN, KEY_TYPE];
@@ -40,7 +42,7 @@ The CSR of a server or peer has this machine's names as SANs, detected as in `et
     )
 };
 
-flags! { SIGN_FLAGS + [TTL, FORCE];
+flags! { SIGN_FLAGS + [ROLE, TTL, FORCE];
     SAN_OVERRIDE: Vec<String> = "san",
         "Host names and addresses for the certificate, overriding the CSR.", placeholder("NAME,…");
     NAME: String = "name",
@@ -52,8 +54,10 @@ pub(crate) static SIGN: Command = Command {
     description: "\
 The first argument (server, peer or client) sets the certificate's purpose, overriding the CSR.
 The SANs are copied from the CSR unless you set --san, and are printed.
+Only --role sets a client's role; the names root, admin and etcd-issuer need --role administrator.
 The certificate is written beside the CSR.",
-    example: "cert sign peer peer.csr",
+    example: "cert sign peer peer.csr
+cert sign client prometheus.csr --role monitor",
     flags: SIGN_FLAGS,
     run: Some(|_, parsed, env| perform(sign, parsed, env)),
     ..command(
@@ -94,9 +98,12 @@ pub(crate) fn request(args: &Args, context: &Context) -> Result<Report, CommandE
     }
     report.set("names", leaf.hosts.into());
     let file = csr.file_name().unwrap_or_default().to_string_lossy();
+    let needs_administrator = purpose == Purpose::Client
+        && check_client_name(name, CertificateRole::Application).is_err();
+    let role = needs_administrator.then_some(CertificateRole::Administrator);
     report.next(&[
         format!("copy {} to the machine with the CA", csr.display()),
-        format!("there: {}", CertTask::Sign { kind, file: &file }.line_elsewhere(own.dir())),
+        format!("there: {}", CertTask::Sign { kind, file: &file, role }.line_elsewhere(own.dir())),
         format!(
             "copy the certificate back to {}, together with ca.crt, client-ca.crt, peer-ca.crt, \
              client.crl and peer.crl if this machine lacks those files",
@@ -183,6 +190,7 @@ pub(crate) fn sign(args: &Args, context: &Context) -> Result<Report, CommandErro
         return Err(CommandError::Usage(hint.to_owned()));
     };
     let purpose = context::purpose(kind)?;
+    let given_role = role::given(args, purpose)?;
     let csr = context::absolute(file)?;
     let text = read_pem(&csr)?
         .ok_or_else(|| CommandError::Failed(format!("{} does not exist", csr.display())))?;
@@ -213,17 +221,15 @@ pub(crate) fn sign(args: &Args, context: &Context) -> Result<Report, CommandErro
     if purpose == Purpose::Server {
         pki.server_names()?.add_to(&mut leaf.hosts);
     }
+    if purpose == Purpose::Client {
+        leaf = leaf.with_role(Some(role::choose(&leaf.common_name, given_role, &out)?));
+    }
     let action = sign_request(&pki, &request, &leaf, &out, args.on(&FORCE), context)?;
     let mut report = Report::default();
-    let what = format!("{} {:?}", purpose.describe(), leaf.common_name);
+    let what = leaf.describe(&read(&out)?.unwrap_or_default());
     report.steps(&[Step { path: out.clone(), action, what }]);
-    let info = context::certificates(&out)?;
-    if let Some(info) = info.first() {
-        report.say(format!("\nvalid for {}", info.real_hosts().join(", ")));
-        report.say(format!("valid until {}", timestamp(info.not_after)));
-        report.set("names", info.real_hosts().into());
-        report.set("serial", hex(&info.serial).into());
-        report.set("not_after", info.not_after.into());
+    if let Some(info) = context::certificates(&out)?.first() {
+        report_signed(info, &mut report);
     }
     report.next(&[
         format!("copy {} back to the machine that has the key", out.display()),
@@ -233,6 +239,21 @@ pub(crate) fn sign(args: &Args, context: &Context) -> Result<Report, CommandErro
         ),
     ]);
     Ok(report)
+}
+
+fn report_signed(info: &CertificateInfo, report: &mut Report) {
+    let hosts = info.real_hosts();
+    if !hosts.is_empty() {
+        report.say(format!("\nvalid for {}", hosts.join(", ")));
+    }
+    report.say(format!("valid until {}", timestamp(info.not_after)));
+    report.set("name", info.name().into());
+    report.set("names", hosts.into());
+    report.set("serial", hex(&info.serial).into());
+    report.set("not_after", info.not_after.into());
+    if let Some(role) = info.client_role() {
+        report.set("client_role", role.as_str().into());
+    }
 }
 
 /// Signs a CSR into `out`, unless that file already holds a matching certificate.
@@ -252,18 +273,25 @@ fn sign_request(
         }
         Some(_) => {
             let path = out.display();
-            let why = "already exists and does not match this certificate signing request";
+            let why = match role::in_file(out).filter(|role| Some(*role) != leaf.role()) {
+                Some(role) => &format!("already exists and has the role {role}"),
+                None => "already exists and does not match this certificate signing request",
+            };
             return Err(CommandError::Failed(format!("{path} {why}; --force replaces it")));
         }
     };
-    let certificate = pki.sign_request(request, leaf, None)?;
+    let mut leaf = leaf.clone();
+    if out == pki.layout().admin().certificate {
+        leaf.hosts.extend(pki.own_member_marks()?);
+    }
+    let certificate = pki.sign_request(request, &leaf, None)?;
     let owner = out.parent().map(Owner::of).transpose()?.flatten();
     write_all(&[New::public(out, &certificate, owner)])?;
     Ok(action)
 }
 
-/// Whether `text` is a certificate for this CSR with the same names and purpose that is neither due
-/// for renewal nor revoked.
+/// Whether `text` is a certificate for this CSR with the same names, purpose and role that is neither
+/// due for renewal nor revoked.
 fn is_already_signed(
     pki: &Pki,
     request: &Request,
@@ -274,8 +302,10 @@ fn is_already_signed(
     let present = Present::from_pem(text, Some(request.public()));
     let Some(info) = &present.certificate else { return false };
     let removed_hosts = info.real_hosts().into_iter().map(str::to_owned).collect();
-    let wanted = Wanted { removed_hosts, ..Wanted::names_of(leaf) };
+    // A certificate may have its role without stating it.
+    let wanted = Wanted { removed_hosts, ..Wanted::names_of(&leaf.with_role(None)) };
     pki.purpose(info).is_ok_and(|found| found == Some(leaf.purpose))
+        && info.client_role() == leaf.role()
         && pki
             .trust_state()
             .is_ok_and(|trust| verdict(&present, &wanted, &trust, context.seconds()).is_keep())

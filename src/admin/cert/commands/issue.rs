@@ -2,6 +2,7 @@
 
 use crate::args::Args;
 use crate::cert::context::{self, Context};
+use crate::cert::role::{self, ROLE};
 use crate::cert::{copied_ca, gitignore};
 use crate::error::CommandError;
 use crate::flags::{FORCE, KEY_TYPE, SAN, TTL};
@@ -16,12 +17,12 @@ use etcd_base::types::shell::shell_path;
 use etcd_command::Command;
 use etcd_installation::CertTask;
 use etcd_pki::certs::{
-    Action, Files, Layout, Leaf, Owner, Pki, Purpose, Reason, Step, Verdict, certificates_in,
-    check_name, write_all,
+    Action, CertificateRole, Files, Layout, Leaf, Owner, Pki, Purpose, Reason, Step, Verdict,
+    certificates_in, check_name, write_all,
 };
 use etcd_pki::issuer::IssuerAddress;
 
-flags! { FLAGS + [SAN, TTL, KEY_TYPE, FORCE];
+flags! { FLAGS + [ROLE, SAN, TTL, KEY_TYPE, FORCE];
     OUT: String = "out",
         "Write into this directory. A client's files belong to the directory's owner.",
         placeholder("DIR");
@@ -43,10 +44,13 @@ certificates but without their keys; copy that directory's contents to /etc/etcd
 machine. The certificates are valid for NAME, localhost, 127.0.0.1, ::1 and the names in --san. A
 peer certificate must name the addresses from which the member connects to the others.
 
-An existing certificate is kept, unless it was revoked or has expired.",
+An existing certificate is kept, unless it was revoked or has expired. Its replacement has the same
+role unless you set --role. The names root, admin and etcd-issuer need --role administrator, except
+for this machine's own clients/admin.crt.",
     example: "cert issue server db2 --san db2.example.org,10.0.0.6
 cert issue peer db2 --san db2.example.org,10.0.0.6
-cert issue client backup --ttl 30d",
+cert issue client backup --ttl 30d
+cert issue client prometheus --role monitor",
     flags: FLAGS,
     run: Some(|_, parsed, env| perform(run, parsed, env)),
     ..command(
@@ -64,6 +68,7 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
     };
     let purpose = context::purpose(kind)?;
     check_name(name)?;
+    let given_role = role::given(args, purpose)?;
     let bundle = match args.get(&BUNDLE) {
         None => false,
         Some("pem") => true,
@@ -77,6 +82,11 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
     let leaf = leaf(&pki, purpose, name, args)?;
     let issuer = issuer(&pki, purpose, args)?;
     let destination = destination(&pki, purpose, name, args)?;
+    let role = match purpose {
+        Purpose::Client => Some(client_role(&pki, &destination.files, name, given_role)?),
+        Purpose::Server | Purpose::Peer => None,
+    };
+    let earlier_role = role::in_file(&destination.files.certificate);
     let dir = parent(&destination.files.key);
     // The server's user must not get a client's key that was put out of its reach.
     if purpose == Purpose::Client
@@ -104,7 +114,7 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         .first()
         .is_some_and(|bundled| certificates_in(&files.certificate).first() == Some(bundled));
     let replaces = force || is_unusable;
-    steps.extend(pki.ensure_leaf(files, &leaf, replaces)?);
+    steps.extend(pki.ensure_leaf(files, &leaf.with_role(role), replaces)?);
     if let (Some(issuer), Some(trust)) = (&issuer, &destination.trust) {
         steps.push(write_issuer(&pki, issuer, trust)?);
     }
@@ -114,8 +124,50 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
     let mut report = Report::default();
     report.steps(&steps);
     report_names(&destination.files, &leaf, &mut report)?;
+    let path = files.certificate.display();
+    let present_role = role::in_file(&files.certificate);
+    if let Some(present) = present_role {
+        report.set("client_role", present.as_str().into());
+    }
+    if let Some(given) = given_role.filter(|given| present_role != Some(*given)) {
+        report.code = 1;
+        report.warn(format!(
+            "the existing certificate {path} was kept, but does not have the role {given}; --force \
+             reissues the certificate"
+        ));
+    } else if let Some(earlier) = earlier_role.filter(|_| earlier_role > role && !is_unusable) {
+        report.warn(format!(
+            "copies of the earlier certificate keep the role {earlier}; to end them, run `{}`, and \
+             repeat this command",
+            CertTask::Revoke { serial: name }.command(pki.layout().dir())
+        ));
+    }
     report.next(&next(&pki, &destination, purpose, name));
     Ok(report)
+}
+
+/// The role for the client whose certificate is written to `files`.
+fn client_role(
+    pki: &Pki,
+    files: &Files,
+    name: &str,
+    given: Option<CertificateRole>,
+) -> Result<CertificateRole, CommandError> {
+    if *files == pki.layout().admin() {
+        let role = given.unwrap_or(CertificateRole::Administrator);
+        return role::choose(name, Some(role), &files.certificate);
+    }
+    // A certificate that `etcd cert renew` would renew proves its role, unless that is a member's.
+    let revoked = pki.trust_state()?.revoked;
+    let renewable = pki
+        .owned(files)?
+        .filter(|old| old.name() == name && !old.is_among(&revoked) && !old.is_tied_to_member());
+    match renewable {
+        Some(old) if given.is_none() && !pki.is_left_behind(&old)? => {
+            Ok(old.client_role().unwrap_or(CertificateRole::Application))
+        }
+        _ => role::choose(name, given, &files.certificate),
+    }
 }
 
 fn leaf(pki: &Pki, purpose: Purpose, name: &str, args: &Args) -> Result<Leaf, CommandError> {
@@ -149,7 +201,7 @@ fn issuer(pki: &Pki, purpose: Purpose, args: &Args) -> Result<Option<IssuerAddre
         return Err(CommandError::Usage(format!(
             "--issuer is for servers and members; to renew a client's certificate automatically, \
              run `etcd join` on the client with a token from this command: {}",
-            CertTask::CreateClientToken { name: "NAME" }.command(pki.layout().dir())
+            CertTask::ADD_APPLICATION.command(pki.layout().dir())
         )));
     }
     let issuers = context::issuers(given, String::new())?;
@@ -256,7 +308,8 @@ fn next(pki: &Pki, destination: &Destination, purpose: Purpose, name: &str) -> V
         (Purpose::Client, trust) => {
             let root = trust.as_ref().unwrap_or(pki.layout()).root();
             let etcdctl = context::etcdctl(&client_urls(pki.layout()), &root, &destination.files);
-            vec![format!("try the connection:\n{etcdctl} get foo")]
+            let trial = role::trial_command(role::in_file(&destination.files.certificate));
+            vec![format!("try the connection:\n{etcdctl} {trial}")]
         }
         (_, Some(trust)) => {
             let (other, kind) = if purpose == Purpose::Server {
@@ -278,7 +331,8 @@ fn next(pki: &Pki, destination: &Destination, purpose: Purpose, name: &str) -> V
                 next.push(format!(
                     "a member needs both a server and a peer certificate; issue the other \
                      certificate with: {}{out}",
-                    CertTask::Issue { kind, name, force: false }.command(pki.layout().dir())
+                    CertTask::Issue { kind, name, force: false, role: None }
+                        .command(pki.layout().dir())
                 ));
             }
             next

@@ -6,6 +6,7 @@ use serde_json::json;
 
 use crate::args::Args;
 use crate::cert::context::{self, Context, timestamp};
+use crate::cert::role;
 use crate::error::CommandError;
 use crate::handler::{command, perform};
 use crate::report::Report;
@@ -45,7 +46,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let held: HashSet<Vec<u8>> = held.into_iter().map(|info| info.serial).collect();
     valid.retain(|(info, _)| held.contains(&info.serial));
     valid.sort_by_cached_key(|(info, purpose)| {
-        (holder(info), role(*purpose), info.name().to_owned())
+        (holder(info), kind(*purpose), info.name().to_owned())
     });
     let mut lines =
         vec![["SERIAL", "HOLDER", "ROLE", "NAME", "EXPIRES", "STATE", "SANS"].map(str::to_owned)];
@@ -57,7 +58,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         let cells: [&str; 7] = [
             &serial,
             &holder(info),
-            role(*purpose),
+            &role::cell(kind(*purpose), info),
             info.name(),
             &timestamp(info.not_after),
             state,
@@ -67,7 +68,8 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         entries.push(json!({
             "serial": serial,
             "holder": holder(info),
-            "role": role(*purpose),
+            "role": kind(*purpose),
+            "client_role": info.client_role(),
             "name": info.name(),
             "not_after": info.not_after,
             "state": state,
@@ -91,7 +93,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     Ok(report)
 }
 
-const fn role(purpose: Purpose) -> &'static str {
+const fn kind(purpose: Purpose) -> &'static str {
     match purpose {
         Purpose::Server => "server",
         Purpose::Peer => "peer",

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use crate::args::Args;
 use crate::cert::context::{self, Context, short_duration, timestamp};
 use crate::cert::handshake::{self, Probe, Prober, load_pair};
+use crate::cert::role;
 use crate::error::CommandError;
 use crate::flags::TIMEOUT;
 use crate::handler::{command, perform};
@@ -162,7 +163,7 @@ fn cells(row: &Row, context: &Context) -> [String; 8] {
     let sans = if hosts.is_empty() { "-".to_owned() } else { hosts.join(",") };
     [
         row.file.clone(),
-        row.role.to_owned(),
+        role::cell(row.role, info),
         info.common_name.clone(),
         sans,
         info.issuer_name.clone(),
@@ -181,6 +182,7 @@ fn entry(row: &Row, context: &Context) -> Value {
     json!({
         "file": row.file,
         "role": row.role,
+        "client_role": info.client_role(),
         "subject": info.subject,
         "sans": info.hosts,
         "issuer": info.issuer,

@@ -7,7 +7,7 @@ use zeroize::Zeroizing;
 
 use crate::args::Args;
 use crate::cert::context::{self, Context, short_duration, timestamp};
-use crate::cert::copied_ca;
+use crate::cert::{copied_ca, role};
 use crate::error::CommandError;
 use crate::handler::{command, perform};
 use crate::machine::Machine;
@@ -21,11 +21,17 @@ use etcd_base::types::url::Url;
 use etcd_command::Command;
 use etcd_installation::{Advice, CertTask, Installation};
 use etcd_net::transport::{TlsError, random};
-use etcd_pki::certs::{Layout, Pki, Side, check_name, full_name, host_name, own_names};
+use etcd_pki::certs::{
+    CertificateRole, Layout, Pki, Side, check_client_name, check_name, full_name, host_name,
+    own_names,
+};
 use etcd_pki::issuer::{Addresses, PORT, Record, Role, Token, Tokens};
 
 flags! { FLAGS;
-    ROLE: String = "role", "Whether the machine joins as a member or as a client.", placeholder("member|client");
+    ROLE: String = "role",
+        "What the machine joins as: member, or a client with the role application (keys and \
+         maintenance), monitor (health and metrics) or administrator (everything). client means \
+         application.", placeholder("ROLE");
     NAME: String = "name", "Name of the member or client, as it appears in its certificates.", placeholder("NAME");
     TTL: String = "ttl", "How long the token is valid.", placeholder("30m");
     USES: String = "uses", "How many clients may use the token. A member's token works once.", placeholder("1");
@@ -47,9 +53,10 @@ pub(crate) static COMMAND: Command = Command {
 A token allows one machine (or --uses clients) to get a certificate for NAME from the issuer. The
 token holds the issuer's address, the fingerprint of the root CA, and a secret, of which the
 issuer keeps only a hash. The token is printed on standard output, and instructions for its use on
-standard error.",
+standard error. A client named root, admin or etcd-issuer needs --role administrator.",
     example: "cert token create --role member --name db2 --can-issue
-cert token create --role client --name backup --ttl 1d
+cert token create --role application --name backup --ttl 1d
+cert token create --role monitor --name prometheus
 cert token list
 cert token revoke 59165c9df9e88ebb",
     flags: FLAGS,
@@ -95,16 +102,15 @@ fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let needed = |flag: &Flag<String>| {
         args.get(flag).ok_or_else(|| CommandError::Usage(format!("--{} is needed", flag.name)))
     };
-    let role = needed(&ROLE)?;
-    let role = Role::parse(role).ok_or_else(|| {
-        CommandError::Usage(format!("--role must be member or client, not {role:?}"))
-    })?;
+    let client_role = client_role(needed(&ROLE)?)?;
+    let role = if client_role.is_some() { Role::Client } else { Role::Member };
     let name = needed(&NAME)?.to_owned();
     check_name(&name)?;
     let life = args.ttl(&TTL)?.unwrap_or(DEFAULT_TTL);
     let uses = uses(args, role)?;
-    if role == Role::Client {
-        args.warn_of(&[*SAN], "with --role client");
+    if let Some(client_role) = client_role {
+        check_client_name(&name, client_role)?;
+        args.warn_of(&[*SAN], "in the token of a client");
     }
     let can_issue = args.on(&CAN_ISSUE);
     let standby = args.on(&STANDBY);
@@ -129,6 +135,7 @@ fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
         id: id.clone(),
         secret_sha256: hex(&sha256(&secret)),
         role,
+        client_role: client_role.filter(|role| *role != CertificateRole::Application),
         name: name.clone(),
         hosts: context::sans(args, &SAN)?,
         expires,
@@ -143,9 +150,49 @@ fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let tokens = Tokens::beside(&pki.layout().ca_dir());
     tokens.sweep(&pki, context.now)?;
     tokens.create(&pki, &record)?;
-    let token = Token { issuers, root, id, secret, role, name, can_issue, standby, prepared: None };
+    let token = Token {
+        issuers,
+        root,
+        id,
+        secret,
+        role,
+        client_role,
+        name,
+        can_issue,
+        standby,
+        prepared: None,
+    };
     let mut report = describe(&token, &record, &context::installation(pki.layout(), context));
-    if role == Role::Member
+    warn_of_transition(&token, &pki, context, &mut report)?;
+    Ok(report)
+}
+
+/// The role that the value of `--role` gives to a client; `None` for a member.
+fn client_role(word: &str) -> Result<Option<CertificateRole>, CommandError> {
+    if word == Role::Member.as_str() {
+        return Ok(None);
+    }
+    role::parse(word).map(Some).ok_or_else(|| {
+        CommandError::Usage(format!(
+            "--role must be member, application, monitor or administrator, not {word:?}"
+        ))
+    })
+}
+
+/// Who a token is for, such as `client "shop" (application)`.
+fn holder(record: &Record) -> String {
+    let role = record.certificate_role().map(|role| format!(" ({role})")).unwrap_or_default();
+    format!("{} {:?}{role}", record.role.as_str(), record.name)
+}
+
+/// Warns of a token for a new member, which cannot join during the transition to mutual TLS.
+fn warn_of_transition(
+    token: &Token,
+    pki: &Pki,
+    context: &Context,
+    report: &mut Report,
+) -> Result<(), CommandError> {
+    if token.role == Role::Member
         && pki.is_in_transition()?
         && let Some(names) = member_names(pki.layout(), context)
         && !names.contains(&token.name)
@@ -159,7 +206,7 @@ fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
             token.id
         ));
     }
-    Ok(report)
+    Ok(())
 }
 
 fn member_names(layout: &Layout, context: &Context) -> Option<Vec<String>> {
@@ -181,6 +228,7 @@ fn describe(token: &Token, record: &Record, installation: &Installation) -> Repo
     report.set("token", text.into());
     report.set("id", id.clone().into());
     report.set("role", role.as_str().into());
+    report.set("client_role", json!(record.certificate_role()));
     report.set("name", record.name.clone().into());
     report.set("uses", uses.into());
     report.set("can_issue", can_issue.into());
@@ -190,9 +238,8 @@ fn describe(token: &Token, record: &Record, installation: &Installation) -> Repo
     report.set("issuers", urls.clone().into());
     // Notes go to standard error, so that standard output holds only the token.
     report.note(format!(
-        "token {id} for {} {:?}, valid until {}; keep the token secret, it cannot be shown again",
-        role.as_str(),
-        record.name,
+        "token {id} for {}, valid until {}; keep the token secret, it cannot be shown again",
+        holder(record),
         timestamp(expires.cast_signed())
     ));
     let now = if installation.is_packaged() && role == Role::Member { " --now" } else { "" };
@@ -268,6 +315,7 @@ fn list(args: &Args, context: &Context) -> Result<Report, CommandError> {
         lines.push([
             record.id.clone(),
             record.role.as_str().to_owned()
+                + &record.certificate_role().map(|role| format!(",{role}")).unwrap_or_default()
                 + if record.can_issue { ",issuer" } else { "" }
                 + if record.standby { ",standby" } else { "" },
             record.name.clone(),
@@ -282,6 +330,7 @@ fn list(args: &Args, context: &Context) -> Result<Report, CommandError> {
         json!({
             "id": record.id,
             "role": record.role.as_str(),
+            "client_role": record.certificate_role(),
             "name": record.name,
             "can_issue": record.can_issue,
             "standby": record.standby,
@@ -305,7 +354,7 @@ fn revoke(args: &Args, context: &Context, id: &str) -> Result<Report, CommandErr
         )));
     };
     let mut report = Report::default();
-    let whose = format!("token {id} for {} {:?}", record.role.as_str(), record.name);
+    let whose = format!("token {id} for {}", holder(&record));
     report.set("revoked", id.into());
     report.set("changed", (!record.revoked).into());
     if record.revoked {

@@ -19,7 +19,9 @@ use etcd_base::types::url::Url;
 use etcd_command::Command;
 use etcd_installation::CertTask;
 use etcd_net::transport::{ChainError, HandshakeFailure, ProbeResult, TlsError, verify_chain};
-use etcd_pki::certs::{CertificateInfo, Layout, Purpose, RevocationList, Side, read};
+use etcd_pki::certs::{
+    CertificateInfo, CertificateRole, Layout, Purpose, RevocationList, Side, read,
+};
 
 flags! { FLAGS + [CACERT, TIMEOUT];
     PAIR: bool = "pair", "Check a certificate and a key instead of a server.";
@@ -91,6 +93,9 @@ fn server(word: &str, args: &Args, context: &Context) -> Result<Report, CommandE
                 );
                 dates(&chain, context, &mut checks);
                 serving(leaf, &name, &layout, &mut checks);
+                if let Some(own) = prober.certificates().first() {
+                    stated_role(own, &mut checks);
+                }
                 client(&probe, &prober, &layout, context, &mut checks);
             }
         }
@@ -264,6 +269,13 @@ fn serving(leaf: &CertificateInfo, name: &str, layout: &Layout, checks: &mut Che
     }
 }
 
+/// Shows the role of a client's certificate from the built-in CAs.
+fn stated_role(leaf: &CertificateInfo, checks: &mut Checklist) {
+    if let Some(role) = leaf.client_role() {
+        checks.pass("role", format!("the certificate {:?} states the role {role}", leaf.name()));
+    }
+}
+
 /// Checks whether the server accepted our client certificate.
 fn client(
     probe: &ProbeResult,
@@ -324,7 +336,8 @@ fn refusal_reason(
     };
     let name = &leaf.common_name;
     let issuer = &leaf.issuer;
-    let another = CertTask::Issue { kind: "client", name, force: true }.command(layout.dir());
+    let role = leaf.client_role().filter(|role| *role != CertificateRole::Application);
+    let another = CertTask::Issue { kind: "client", name, force: true, role }.command(layout.dir());
     if leaf.not_after < now {
         let text = format!("{name:?} expired at {}", timestamp(leaf.not_after));
         return (text, format!("{}, or {another}", CertTask::Renew.command(layout.dir())));
@@ -408,6 +421,7 @@ fn pair(
         let ders: Vec<Vec<u8>> = chain.iter().map(|info| info.der.clone()).collect();
         trust(&ders, &chain, ca.as_deref(), !leaf.serves, &mut checks);
         use_of(leaf, &mut checks);
+        stated_role(leaf, &mut checks);
     }
     Ok(render(&checks))
 }

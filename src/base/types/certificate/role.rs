@@ -4,6 +4,8 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use super::{ADMIN, CertificateInfo, ISSUER_USER, MACHINE_DOMAIN, issuer_mark, member_mark};
 
 /// How the common names of the built-in CAs begin.
@@ -14,7 +16,8 @@ pub const PEER_CA_NAME: &str = "etcd peer CA ";
 pub const ROLE_DOMAIN: &str = ".role.etcd.invalid";
 
 /// Each role may do all that the earlier ones may. [`crate::types::access`] has the rules.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum CertificateRole {
     Monitor,
     Application,
@@ -59,6 +62,11 @@ impl fmt::Display for CertificateRole {
     }
 }
 
+/// Whether a SAN is, or could be taken for, the statement of a role.
+pub fn is_role_mark(host: &str) -> bool {
+    host.trim_end_matches('.').to_ascii_lowercase().ends_with(ROLE_DOMAIN)
+}
+
 /// Whether this is the common name of a built-in CA that signs leaf certificates.
 pub fn is_issuing_ca_name(name: &str) -> bool {
     name.starts_with(CLIENT_CA_NAME) || name.starts_with(PEER_CA_NAME)
@@ -74,6 +82,11 @@ impl CertificateInfo {
         // A member may be called `admin`.
         let name = if self.serves { "" } else { &self.common_name };
         Some(CertificateRole::of(name, &self.dns_names))
+    }
+
+    /// Like [`Self::role`], but `None` for the certificates of servers and members.
+    pub fn client_role(&self) -> Option<CertificateRole> {
+        self.role().filter(|_| !self.serves)
     }
 
     /// Whether this was made for the machine of a named member, as `etcd init` and `etcd join` do.

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use crate::certs::issue::Purpose;
 use crate::certs::{CertError, Key, Owner};
 use etcd_base::files::{FileText, Resolved};
+use etcd_base::types::certificate::is_role_mark;
 use etcd_base::types::hex::hex;
 use etcd_base::types::pki_files::{CLIENT_PORT, PEER_PORT, PortFiles};
 
@@ -353,6 +354,10 @@ pub fn check_name(name: &str) -> Result<(), CertError> {
     }
     if name.contains(|letter: char| letter == '/' || letter.is_control()) {
         return to_error("the name must not contain a slash or control characters");
+    }
+    // A name may become a SAN.
+    if is_role_mark(name) {
+        return to_error("the name would state a role, which only --role does");
     }
     Ok(())
 }

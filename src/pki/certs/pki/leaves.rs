@@ -10,6 +10,7 @@ use crate::certs::{
     Ca, CertError, CertificateInfo, Issued, Key, KeyType, Layout, Present, Request, RevocationList,
     TrustState, Verdict, Wanted, is_reserved, member_mark, verdict,
 };
+use etcd_base::types::certificate::is_role_mark;
 
 impl Pki {
     pub fn validity(&self, life: Duration) -> Validity {
@@ -81,7 +82,6 @@ impl Pki {
         force: bool,
         foreign_ca: Option<&Ca>,
     ) -> Result<Vec<Step>, CertError> {
-        let what = format!("{} {:?}", leaf.purpose.describe(), leaf.name());
         let existing = read(&files.certificate)?;
         let action = if existing.is_some() { Action::Replaced } else { Action::Made };
         let replaced =
@@ -99,7 +99,7 @@ impl Pki {
             }
             (Some(text), Some(key)) => {
                 check_pair(files, &text, &key)?;
-                return Ok(vec![Step::new(&files.certificate, Action::Kept, what)]);
+                return Ok(vec![Step::new(&files.certificate, Action::Kept, leaf.describe(&text))]);
             }
             (Some(_), None) => {
                 return Err(CertError::Exists {
@@ -125,7 +125,7 @@ impl Pki {
         };
         self.write_leaf(files, &issued, &tail)?;
         let key = Step::new(&files.key, action, "the certificate's private key: keep it secret");
-        Ok(vec![Step::new(&files.certificate, action, what), key])
+        Ok(vec![Step::new(&files.certificate, action, leaf.describe(&issued.certificate)), key])
     }
 
     /// The certificate in `files`, if a trusted CA has signed it and its key is there too. The server
@@ -141,13 +141,19 @@ impl Pki {
     }
 
     /// `leaf` with the marks of the certificate that it replaces in `files`. A revoked one passes on only
-    /// its machine.
+    /// its machine. Of the administrators, only this machine's own belongs to its member.
     fn with_holder_of(&self, files: &Files, leaf: &Leaf) -> Result<Leaf, CertError> {
         let mut leaf = leaf.clone();
-        if let Some(old) = self.owned(files)?
-            && !old.is_of_issuer()
-            && !leaf.hosts.iter().any(|host| is_reserved(host))
-        {
+        if leaf.hosts.iter().any(|host| is_reserved(host) && !is_role_mark(host)) {
+            return Ok(leaf);
+        }
+        let is_own_admin = *files == self.layout.admin();
+        let old = self.owned(files)?.filter(|old| !old.is_of_issuer());
+        let old = old.filter(|old| is_own_admin || old.serves || !old.is_tied_to_member());
+        if is_own_admin && old.as_ref().is_none_or(|old| old.member_mark().is_none()) {
+            leaf.hosts.extend(self.own_member_marks()?);
+        }
+        if let Some(old) = old {
             leaf.hosts.extend(old.member_marks().cloned());
             leaf.hosts.extend(MachineId::of(&old).map(MachineId::mark));
             if !old.is_among(&self.trust_state()?.revoked) && old.name() == leaf.name() {
@@ -155,6 +161,13 @@ impl Pki {
             }
         }
         Ok(leaf)
+    }
+
+    /// The SANs that tie a certificate to this machine's member; none if that has no name.
+    pub fn own_member_marks(&self) -> Result<Vec<String>, CertError> {
+        let Some(name) = self.machine_name()? else { return Ok(Vec::new()) };
+        let machine = self.machine_id()?.map(MachineId::mark);
+        Ok([member_mark(&name)].into_iter().chain(machine).collect())
     }
 
     /// Issues and records `leaf` as the successor of `replaced`; also returns the CA chain that
@@ -245,9 +258,8 @@ impl Pki {
         }
         let (issued, tail) = self.issue(&leaf, &self.new_key(Some(info))?, Some(info))?;
         self.write_leaf(files, &issued, &tail)?;
-        let what = format!("{} {:?}", leaf.purpose.describe(), leaf.name());
         let mut steps = vec![
-            Step::new(path, Action::Replaced, what),
+            Step::new(path, Action::Replaced, leaf.describe(&issued.certificate)),
             Step::new(
                 &files.key,
                 Action::Replaced,

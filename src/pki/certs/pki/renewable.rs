@@ -71,7 +71,7 @@ impl Pki {
     }
 
     /// Whether a replacement of the CAs forbids signing anything by right of this certificate.
-    pub(crate) fn is_left_behind(&self, info: &CertificateInfo) -> Result<bool, CertError> {
+    pub fn is_left_behind(&self, info: &CertificateInfo) -> Result<bool, CertError> {
         Ok(self.trusted()?.phase == Phase::Reissuing
             && !self.is_issued_by_current_cas(info)?
             && !self.renewable()?.contains(info))

@@ -14,8 +14,8 @@ use super::{
     report_text, shared_with,
 };
 use crate::certs::{
-    ADMIN, CertError, CertificateInfo, Layout, Leaf, MachineId, Pki, Purpose, Request, Side,
-    renewal_marks,
+    ADMIN, CertError, CertificateInfo, CertificateRole, Layout, Leaf, MachineId, Pki, Purpose,
+    Request, Side, check_client_name, renewal_marks,
 };
 use etcd_base::types::certificate::MACHINE_DOMAIN;
 use etcd_base::types::hash::sha256;
@@ -119,6 +119,10 @@ impl CsrSigner {
             return Err(Refusal::Denied(text.to_owned()));
         }
         record.check_source(from).map_err(Refusal::Denied)?;
+        if let Some(role) = record.certificate_role() {
+            check_client_name(&record.name, role)
+                .map_err(|error| Refusal::Request(format!("a new token is needed: {error}")))?;
+        }
         let wanted = wanted(request, &record)?;
         for (_, request) in &wanted {
             if pki.has_revoked(request.public())? {
@@ -167,10 +171,9 @@ impl CsrSigner {
             let hosts =
                 [hosts, marks.clone(), renewed.map(renewal_marks).unwrap_or_default()].concat();
             let validity = pki.validity(self.life);
-            leaves.push((
-                Leaf { common_name: record.name.clone(), hosts, purpose: *purpose, validity },
-                predecessor,
-            ));
+            let leaf =
+                Leaf { common_name: record.name.clone(), hosts, purpose: *purpose, validity };
+            leaves.push((leaf.with_role(record.certificate_role()), predecessor));
         }
         if !is_repeated {
             record.uses_left -= 1;
@@ -544,6 +547,7 @@ fn audit(what: &str, chain: &str, leaf: &Leaf, right: &str, from: &str) -> Resul
         logger = "audit",
         name = leaf.common_name,
         kind = leaf.purpose.describe(),
+        role = info.client_role().map(CertificateRole::as_str),
         serial = hex(&info.serial),
         names = leaf.hosts.join(","),
         "not-after" = info.not_after,

@@ -54,6 +54,7 @@ impl Fixture {
             id: "00ff".to_owned(),
             secret_sha256: hex(&sha256(b"secret")),
             role,
+            client_role: None,
             name: "db2".to_owned(),
             hosts: hosts.iter().map(|host| (*host).to_owned()).collect(),
             expires: unix_time().as_secs() + 60,
@@ -271,6 +272,69 @@ fn a_key_whose_certificate_was_revoked_gets_no_other() {
     let info = CertificateInfo::from_pem("", &response.client).unwrap().remove(0);
     fixture.signer.open().unwrap().revoke(Side::Client, &[info]).unwrap();
     assert!(refused(fixture.signer.enrol(&request, &[], "there")).contains("was revoked"));
+}
+
+/// Redeems a token for `name` with a request that states `requested`, and presents `earlier`.
+fn enrol_client(
+    fixture: &Fixture,
+    name: &str,
+    client_role: Option<CertificateRole>,
+    requested: CertificateRole,
+    earlier: Option<&Pair>,
+) -> Result<Pair, Refusal> {
+    let credential = fixture.token(Role::Client, &[]);
+    let tokens = fixture.signer.tokens();
+    let record = tokens.find(&credential.id).unwrap().unwrap();
+    let record = Record { name: name.to_owned(), client_role, ..record };
+    tokens.write(&fixture.signer.open().unwrap(), &record).unwrap();
+    let leaf = Leaf {
+        common_name: name.to_owned(),
+        hosts: vec![requested.mark()],
+        purpose: Purpose::Client,
+        validity: fixture.signer.open().unwrap().validity(HOUR),
+    };
+    let key = Key::generate().unwrap();
+    let mut request = EnrolRequest {
+        credential: Some(credential),
+        client: Request::make(&leaf, &key).unwrap(),
+        ..EnrolRequest::default()
+    };
+    if let Some(earlier) = earlier {
+        let text = enrolment_text(&earlier.info.der, key.public());
+        let present = request.present.push_mut(Default::default());
+        present.certificate = earlier.info.der.clone().into();
+        present.signature = earlier.key.sign(&text).unwrap().into();
+    }
+    let response = fixture.signer.enrol(&request, &[], "there")?;
+    let info = CertificateInfo::from_pem("", &response.client).unwrap().remove(0);
+    Ok(Pair { info, key, leaf })
+}
+
+#[test]
+fn only_the_tokens_record_decides_the_role_and_a_renewal_keeps_it() {
+    let fixture = Fixture::new();
+    for granted in CertificateRole::ALL {
+        for other in CertificateRole::ALL {
+            let earlier = enrol_client(&fixture, "shop", Some(other), other, None).unwrap();
+            let pair =
+                enrol_client(&fixture, "shop", Some(granted), other, Some(&earlier)).unwrap();
+            assert_eq!(pair.info.role(), Some(granted), "asked for {other}");
+            let request = pair.request(&Key::generate().unwrap());
+            let renewed = fixture.signer.renew(&request, "there").unwrap().certificate;
+            let renewed = CertificateInfo::from_pem("", &renewed).unwrap().remove(0);
+            assert_eq!(renewed.role(), Some(granted), "asked for {other} in a renewal");
+        }
+    }
+}
+
+#[test]
+fn a_token_that_records_no_role_is_an_applications_and_cannot_have_a_privileged_name() {
+    let fixture = Fixture::new();
+    let enrol = |name| enrol_client(&fixture, name, None, CertificateRole::Administrator, None);
+    assert_eq!(enrol("shop").unwrap().info.role(), Some(CertificateRole::Application));
+    for name in ["root", "admin", "etcd-issuer"] {
+        assert!(refused(enrol(name)).contains("--role administrator"), "{name}");
+    }
 }
 
 /// Two issuers sign, renew, revoke and pass on records at random, before and after one of them

@@ -23,9 +23,9 @@ pub(crate) struct Login {
 
 /// A user that may read and write every key, and is not root.
 pub(crate) const APPLICATION: Login = Login { name: "app", password: "app-password" };
-/// The client certificate that `etcd cert init` issues. No user has its name, so it only opens the connection.
-pub(crate) const ANONYMOUS: &str = "admin";
-/// The client certificate whose common name makes its holder root, without a token.
+/// An application's certificate. No user has its name, so it only opens the connection.
+pub(crate) const ANONYMOUS: &str = "anonymous";
+/// An administrator's certificate, which needs no token.
 pub(super) const ROOT: &str = "root";
 
 /// A directory that `etcd cert` manages.
@@ -35,7 +35,8 @@ impl Certificates {
     pub(super) fn init(dir: &Path) -> Self {
         let certificates = Self(dir.join("pki"));
         certificates.run(&["init"]);
-        certificates.run(&["issue", "client", ROOT]);
+        certificates.run(&["issue", "client", ROOT, "--role=administrator"]);
+        certificates.run(&["issue", "client", ANONYMOUS]);
         certificates
     }
 

@@ -8,7 +8,10 @@ use crate::cert::context;
 use crate::error::CommandError;
 use etcd_base::types::duration::parse_ttl;
 use etcd_config::yaml::{self, Content, Node};
-use etcd_pki::certs::{CertError, INSECURE, Leaf, Pki, Purpose, Step, check_name};
+use etcd_pki::certs::{
+    ADMIN, CertError, CertificateRole, INSECURE, Leaf, Pki, Purpose, Step, check_client_name,
+    check_name,
+};
 
 /// The contents of a `--set` file; empty without that flag.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -55,7 +58,7 @@ impl Set {
                         set.members.push((named(name, *line)?, scalars(hosts)?));
                     }
                 }
-                "clients" => set.clients = names(node)?,
+                "clients" => set.clients = clients(node)?,
                 "strangers" => set.strangers = names(node)?,
                 other => {
                     let known = "suffix, ca-ttl, ttl, members, clients, strangers";
@@ -136,6 +139,22 @@ fn names(node: &Node) -> Result<Vec<String>, (usize, String)> {
     scalars(node)?.iter().map(|name| named(name, node.line)).collect()
 }
 
+/// The applications of the set. It may also list the administrator that every directory has.
+fn clients(node: &Node) -> Result<Vec<String>, (usize, String)> {
+    let names = names(node)?;
+    let is_refused = |name: &&String| {
+        *name != ADMIN && check_client_name(name, CertificateRole::Application).is_err()
+    };
+    if let Some(name) = names.iter().find(is_refused) {
+        let why = format!(
+            "the name {name:?} is reserved for administrators; leave it out, and use `etcd cert \
+             issue` with --role administrator"
+        );
+        return Err((node.line, why));
+    }
+    Ok(names)
+}
+
 fn named(name: &str, line: usize) -> Result<String, (usize, String)> {
     check_name(name).map_err(|error| (line, error.to_string()))?;
     Ok(name.to_owned())
@@ -169,6 +188,7 @@ mod tests {
             ("ttl: 5d\nmember: {}\n", 2, "\"member\" is not known"),
             ("ttl: soon\n", 1, "\"soon\""),
             ("clients: app\n", 1, "a list is expected"),
+            ("clients: [admin, root]\n", 1, "\"root\" is reserved for administrators"),
             ("members: {\"../x\": []}\n", 1, "must not begin with a dot"),
             ("suffix: insecure\n", 1, "the only supported suffix is .insecure"),
         ] {

@@ -209,8 +209,9 @@ impl Rotation {
             ),
             format!(
                 "give each client the new ca.crt and its new files, if they are listed above. Otherwise, \
-                 run `{}` here, and repeat the client's `etcd join` with that token",
-                CertTask::CreateClientToken { name: "NAME" }.command(dir)
+                 run `{}` here, with the client's name and role, and repeat the client's `etcd join` with \
+                 that token",
+                CertTask::ADD_APPLICATION.command(dir)
             ),
         ]
     }

@@ -1,6 +1,7 @@
 //! Shows the certificates that new CAs renew, and holds `start` to the list that was reviewed.
 
 use super::describe;
+use crate::cert::role;
 use crate::error::CommandError;
 use crate::report::Report;
 use etcd_base::types::hash::sha256;
@@ -21,7 +22,7 @@ fn text(list: &[CertificateInfo]) -> String {
         };
         let hosts = info.real_hosts();
         let hosts = if hosts.is_empty() { String::new() } else { format!(", for {hosts:?}") };
-        format!("\n  {kind} {}{hosts}", describe(info))
+        format!("\n  {} {}{hosts}", role::cell(kind, info), describe(info))
     };
     let lines: String = list.iter().map(line).collect();
     format!(

@@ -126,7 +126,7 @@ impl Overview {
                 "{take}: run `{create}` on a member with the CA keys, and `{join}` on {name}"
             ));
         }
-        let create = CertTask::CreateClientToken { name: "NAME" }.without_dir();
+        let create = CertTask::ADD_APPLICATION.without_dir();
         steps.push(format!("give each application a certificate: `{create}` on a member with the CA keys, and `{join}` on its machine"));
         steps.push("then require mutual TLS: etcd cert transition finish".to_owned());
         steps

@@ -147,6 +147,7 @@ impl World {
             id: format!("{:x}", self.grants.len()),
             secret_sha256: hex(&sha256(b"secret")),
             role,
+            client_role: None,
             name: name.to_owned(),
             hosts: Vec::new(),
             expires: now().as_secs() + 3600,
