@@ -82,8 +82,7 @@ def pull_wire(lab: Lab) -> None:
 
 @chapter
 def users_on(lab: Lab) -> None:
-    for user in ("writer", "operator"):
-        lab[2].add_root_user(user)
+    lab[2].add_root_user("writer")
     lab[2].play("users")
 
 

@@ -36,6 +36,10 @@ argument_specs:
             description: The name in the certificate, which is the etcd user.
             type: str
             required: true
+          role:
+            description: What the certificate permits. The default is application.
+            type: str
+            choices: [application, monitor, administrator]
           pki_dir:
             description: The directory for its certificates.
             type: str

@@ -10,6 +10,15 @@
     - name: Keep its certificate if it has one
       ansible.builtin.import_tasks: enrolled.yml
 
+    - name: Refuse a certificate with another role
+      vars:
+        _etcd_wanted_role: "{{ etcd_application.role | default('application') }}"
+      ansible.builtin.fail:
+        msg: >-
+          The inventory gives {{ etcd_application.name }} the role {{ _etcd_wanted_role }}, but its certificate has the role
+          {{ _etcd_report.client_role }}. Use that role, or revoke the certificate and delete {{ etcd_application.pki_dir }}.
+      when: _etcd_report.client_role | default(_etcd_wanted_role) != _etcd_wanted_role
+
     - name: Get its certificate
       when: _etcd_needs_token and not ansible_check_mode
       block:
@@ -28,4 +37,6 @@
           ansible.builtin.include_tasks: admit.yml
           vars:
             _etcd_command: "{{ ['join'] + _etcd_flags }}"
-            _etcd_token_flags: [--role=client, "--name={{ etcd_application.name }}"]
+            _etcd_token_flags:
+              - --role={{ etcd_application.role | default('client') }}
+              - --name={{ etcd_application.name }}
