@@ -1,7 +1,7 @@
 //! Stops and starts the member's units, with the options that systemd 219 has.
 
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Output};
 use std::time::{Duration, Instant, SystemTime};
 
 use rustix::time::{ClockId, clock_gettime};
@@ -32,12 +32,20 @@ pub(crate) fn disable_command(unit: &str) -> String {
 }
 
 pub(crate) fn run(program: &str, words: &[&str]) -> Result<String, CommandError> {
+    run_judged(program, words, |output| output.status.success())
+}
+
+fn run_judged(
+    program: &str,
+    words: &[&str],
+    has_succeeded: fn(&Output) -> bool,
+) -> Result<String, CommandError> {
     let failed = |why: String| {
         CommandError::Failed(format!("`{program} {}` failed: {}", words.join(" "), why.trim()))
     };
     let output =
         Command::new(program).args(words).output().map_err(|error| failed(error.to_string()))?;
-    if !output.status.success() {
+    if !has_succeeded(&output) {
         return Err(failed(String::from_utf8_lossy(&output.stderr).into_owned()));
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
@@ -48,8 +56,11 @@ pub(crate) fn properties<const N: usize>(
     unit: &str,
     names: [&str; N],
 ) -> Result<[Option<String>; N], CommandError> {
-    let shown =
-        run("systemctl", &["show", &format!("--property={}", names.join(",")), "--", unit])?;
+    let words = ["show", &format!("--property={}", names.join(",")), "--", unit];
+    // systemd 219 fails if it does not know one of the properties, but it prints the others.
+    let shown = run_judged("systemctl", &words, |output| {
+        output.status.success() || !output.stdout.is_empty()
+    })?;
     Ok(names.map(|name| {
         let value = shown.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
         value.filter(|value| !value.is_empty()).map(str::to_owned)

@@ -16,7 +16,7 @@ use crate::support::cluster::Plan;
 use crate::support::cluster::address::{host, reserve};
 use crate::support::http::send_form;
 use crate::support::pki::{Pki, valid};
-use crate::support::process::Process;
+use crate::support::process::{Process, install};
 use crate::support::reference;
 use crate::support::server::Kind;
 use crate::support::wait::eventually;
@@ -114,6 +114,17 @@ fn the_memory_that_the_store_needs_is_compared_with_the_limit() {
     let with_limit = |limit: &str| of_directory(&old.data(), &[&format!("--memory-limit={limit}")]);
     with_limit("1GB").passes(&["of the 1.0 GB of --memory-limit"]);
     with_limit("1MiB").refuses("raise --memory-limit, which is 1 MiB, so that the member has");
+
+    // CentOS 7 knows neither MemoryMax= nor MemoryHigh=.
+    let dir = TempDir::new().unwrap();
+    let unit = format!("[Service]\nExecStart=/usr/bin/etcd --data-dir={}\n", old.data().display());
+    fs::write(dir.path().join("etcd.service"), unit).unwrap();
+    let script = dir.path().join("script");
+    fs::write(&script, "#!/bin/sh\necho MainPID=0\necho MemoryLimit=1048576\nexit 1\n").unwrap();
+    install(&script, &dir.path().join("systemctl"));
+    let dir = dir.path().to_str().unwrap();
+    preflight::<&str>(&[], &[("SYSTEMD_UNIT_PATH", dir), ("PATH", dir)])
+        .refuses("the server's container or service, which is 1 MiB");
 }
 
 #[test]
