@@ -162,7 +162,9 @@ fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
         standby,
         prepared: None,
     };
-    let mut report = describe(&token, &record, &context::installation(pki.layout(), context));
+    let mut report = describe(&token, &record);
+    let installation = context::installation(pki.layout(), context);
+    report.note_next(&next_steps(&token, &installation, pki.is_in_transition()?));
     warn_of_transition(&token, &pki, context, &mut report)?;
     Ok(report)
 }
@@ -215,8 +217,7 @@ fn member_names(layout: &Layout, context: &Context) -> Option<Vec<String>> {
     Some(voters.members.into_iter().map(|member| member.name).collect())
 }
 
-/// The report of a new token, with what to do next.
-fn describe(token: &Token, record: &Record, installation: &Installation) -> Report {
+fn describe(token: &Token, record: &Record) -> Report {
     let Token { issuers, id, role, can_issue, .. } = token;
     let text = token.to_text();
     let role = *role;
@@ -235,31 +236,44 @@ fn describe(token: &Token, record: &Record, installation: &Installation) -> Repo
     report.set("standby", record.standby.into());
     report.set("expires", expires.into());
     let urls: Vec<String> = issuers.iter().map(ToString::to_string).collect();
-    report.set("issuers", urls.clone().into());
+    report.set("issuers", urls.into());
     // Notes go to standard error, so that standard output holds only the token.
     report.note(format!(
         "token {id} for {}, valid until {}; keep the token secret, it cannot be shown again",
         holder(record),
         timestamp(expires.cast_signed())
     ));
-    let now = if installation.is_packaged() && role == Role::Member { " --now" } else { "" };
-    let start = Advice::StartIssuer { listen: None }.instruction(installation);
-    let join = CertTask::Join.without_dir();
-    let mut next = vec![format!("enter the token on the new machine:  {join}{now}")];
-    if role == Role::Member {
-        next.push(format!(
-            "or, to replace or repair an existing member {:?}:  {}",
-            record.name,
-            CertTask::Rejoin { force: false }.without_dir()
-        ));
-    }
-    next.push(format!(
-        "the issuer must be reachable from the new machine at {}; if the issuer is not running, \
-         {start}",
-        urls.join(", ")
-    ));
-    report.note_next(&next);
     report
+}
+
+fn next_steps(token: &Token, installation: &Installation, is_in_transition: bool) -> Vec<String> {
+    let name = &token.name;
+    let join = CertTask::Join.without_dir();
+    let rejoin = CertTask::Rejoin { force: false }.without_dir();
+    let now = if installation.is_packaged() { " --now" } else { "" };
+    let takes_over = is_in_transition && token.role == Role::Member;
+    let machine = if takes_over { "that machine" } else { "the new machine" };
+    let mut next = match token.role {
+        Role::Client => vec![format!("enter the token on the new machine:  {join}")],
+        Role::Member if takes_over => {
+            vec![
+                format!(
+                    "to take the member {name:?} over, enter the token on its machine:  {join}"
+                ),
+                format!("or, to repair that member after it has been taken over:  {rejoin}"),
+            ]
+        }
+        Role::Member => vec![
+            format!("enter the token on the new machine:  {join}{now}"),
+            format!("or, to replace or repair an existing member {name:?}:  {rejoin}"),
+        ],
+    };
+    let urls = Vec::from_iter(token.issuers.iter().map(Url::to_string)).join(", ");
+    let start = Advice::StartIssuer { listen: None }.instruction(installation);
+    next.push(format!(
+        "the issuer must be reachable from {machine} at {urls}; if the issuer is not running, {start}"
+    ));
+    next
 }
 
 /// The issuer's addresses by the member's settings, if those say more than the host name does.
