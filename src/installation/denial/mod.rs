@@ -17,7 +17,7 @@ use crate::route::resolve;
 use crate::service_user::{group_id, output};
 use crate::{Installation, ServiceUser};
 use cure::Cure;
-use etcd_config::{Directives, UnitSettings};
+use etcd_config::{Directives, Tls, UnitSettings};
 use examiner::Examiner;
 use needs::Use;
 pub(crate) use sandbox::Sandbox;
@@ -61,9 +61,15 @@ impl Installation {
 
     /// What the next start of this unit will be denied.
     pub fn denial(&self) -> Option<Denial> {
+        self.denial_with_old_files(&Tls::default(), &Tls::default())
+    }
+
+    /// The same for a member that also reads the files of its settings from before a transition. The
+    /// service can write its own record of those, so a cure must not take the paths from there.
+    pub fn denial_with_old_files(&self, client: &Tls, peer: &Tls) -> Option<Denial> {
         let unit = self.unit().filter(|_| self.can_find_denial())?;
         let member = self.sibling("etcd.service").and_then(Result::ok);
-        find(self, unit, member.as_ref(), systemd_version)
+        find(self, unit, member.as_ref(), [client, peer], systemd_version)
     }
 }
 
@@ -71,6 +77,7 @@ fn find(
     on: &Installation,
     unit: &UnitSettings,
     member: Option<&Installation>,
+    old_ports: [&Tls; 2],
     systemd_version: fn() -> u32,
 ) -> Option<Denial> {
     let name = unit.service.name();
@@ -95,7 +102,8 @@ fn find(
         systemd_version,
         cure: Cure::default(),
     };
-    let needs = needs::of(on, unit, member);
+    let mut needs = needs::of(on, unit, member);
+    needs.of_ports(old_ports);
     let mut causes = Vec::new();
     let mut deny = |action: String, reasons: Vec<String>| {
         if !reasons.is_empty() {

@@ -149,8 +149,7 @@ impl Needs<'_> {
             let dir = member.member_file.as_deref().map(parent);
             self.add("the member file's directory", "member-file", dir, Use::Fill);
         }
-        self.of_port("", "client-crl-file", &config.client_tls);
-        self.of_port("peer-", "peer-crl-file", &config.peer_tls);
+        self.of_ports([&config.client_tls, &config.peer_tls]);
         let keys = config.encryption.key.iter().chain(&config.encryption.old_keys);
         let files =
             keys.filter_map(|key| if let KeySource::File(file) = key { Some(file) } else { None });
@@ -165,6 +164,11 @@ impl Needs<'_> {
         if !unit.service.has_sibling(&socket) && unit.directives.value("Sockets").is_none() {
             self.of_listeners(config);
         }
+    }
+
+    pub(super) fn of_ports(&mut self, [client, peer]: [&Tls; 2]) {
+        self.of_port("", "client-crl-file", client);
+        self.of_port("peer-", "peer-crl-file", peer);
     }
 
     fn of_port(&mut self, prefix: &str, crl: &str, tls: &Tls) {

@@ -11,6 +11,10 @@ const STRICT: &str =
 
 /// The unit runs as the tests' user. `DIR` stands for a directory of that user's, with `data` in it.
 fn denial(lines: &str, systemd_version: fn() -> u32) -> Option<String> {
+    denial_with(lines, &Tls::default(), systemd_version)
+}
+
+fn denial_with(lines: &str, old: &Tls, systemd_version: fn() -> u32) -> Option<String> {
     let dir = tempfile::tempdir_in("/tmp").unwrap();
     fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
     fs::create_dir(dir.path().join("data")).unwrap();
@@ -22,7 +26,7 @@ fn denial(lines: &str, systemd_version: fn() -> u32) -> Option<String> {
     let unit = unit.replace("=DIR", &format!("={shown}"));
     fs::write(dir.path().join("etcd.service"), unit).unwrap();
     let on = Installation::of_found(&Service::find(Some(shown)).unwrap()).unwrap();
-    let denial = find(&on, on.unit().unwrap(), None, systemd_version)?;
+    let denial = find(&on, on.unit().unwrap(), None, [old, old], systemd_version)?;
     Some(denial.to_string().replace(shown, "DIR"))
 }
 
@@ -76,6 +80,17 @@ fn a_home_directory_is_revealed_as_narrowly_as_systemd_can() {
         old.contains("can read in all home directories") && old.contains("install -d"),
         "{old}"
     );
+}
+
+#[test]
+fn the_old_files_of_a_transition_are_revealed_with_their_directory() {
+    let dir = tempfile::tempdir_in("/tmp").unwrap();
+    let file = dir.path().join("old.crl");
+    fs::write(&file, "").unwrap();
+    let old = Tls { crl_file: Some(file), ..Tls::default() };
+    assert_eq!(denial("PrivateTmp=true", || 252), None);
+    let text = denial_with("PrivateTmp=true", &old, || 252).unwrap();
+    assert!(text.contains(&format!("'BindReadOnlyPaths=-{}'", dir.path().display())), "{text}");
 }
 
 #[test]

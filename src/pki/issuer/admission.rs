@@ -13,7 +13,7 @@ use etcd_proto::enrol::Applicant;
 use etcd_proto::etcdserverpb::Member;
 
 /// The limit on the SANs that a machine or its token requests.
-const MAX_HOSTS: usize = 64;
+pub const MAX_HOSTS: usize = 64;
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 pub(super) struct Admission<'a> {
@@ -216,6 +216,19 @@ mod tests {
             peer_ur_ls: urls(host),
             client_ur_ls: urls(host),
             ..Member::default()
+        }
+    }
+
+    #[test]
+    fn a_takeover_keeps_only_old_names_that_can_be_granted_or_shared() {
+        for name in ["db1", "DB_1.example.org", "db1.example.org.", "10.0.0.5", "::1"] {
+            assert!(ServerNames::accepts(name) && is_host(name), "{name}");
+        }
+        assert!(ServerNames::accepts("*.example.org"));
+        for name in
+            ["", "*", "*.*.org", "db*.org", "10.0.0.0/24", "db1:2379", "https://db1", " db1"]
+        {
+            assert!(!ServerNames::accepts(name), "{name}");
         }
     }
 

@@ -36,6 +36,7 @@ mod sync;
 mod token;
 
 pub use addresses::{Addresses, OtherIssuers, parse_issuers};
+pub use admission::MAX_HOSTS;
 pub use certificates::ensure_own;
 pub use client::{CertificateRequest, EnrolClient, Enrolled, IssuerError, follow};
 pub use dismissal::{dismiss, shared_with};

@@ -3,6 +3,7 @@
 //! The old CA only signs a new root. Its key is thus never stored, and neither its expiry nor its
 //! holders affect the issuers.
 
+use std::collections::BTreeSet;
 use std::net::UdpSocket;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use std::time::Duration;
 use futures::future::join_all;
 
 use super::Takeover;
-use super::old_member::parse;
+use super::old_member::{parse, usable_certificates};
 use crate::cert::commands::init::{self, OLD_CA, OLD_CA_KEY, described_set::Set, named_host};
 use crate::cert::context;
 use crate::error::CommandError;
@@ -27,9 +28,9 @@ use etcd_installation::CertTask;
 use etcd_net::transport::connect_tcp;
 use etcd_pki::certs::{
     CertificateInfo, Key, KeyType, OldCa, Pki, Present, Purpose, RevocationList, ServerNames, Step,
-    certificates_in, own_names,
+    is_reserved, own_names,
 };
-use etcd_pki::issuer::{IssuerAddress, PORT, Token};
+use etcd_pki::issuer::{IssuerAddress, MAX_HOSTS, PORT, Token};
 use etcd_proto::enrol::Applicant;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -76,7 +77,7 @@ impl Takeover<'_> {
             return Ok(Link::Signed(old.into()));
         }
         let mut cas = Vec::new();
-        for ca in files.iter().flat_map(|file| certificates_in(file)) {
+        for ca in files.iter().flat_map(|file| usable_certificates(file)) {
             if served.iter().any(|one| one.is_signed_by(&ca)) && !cas.contains(&ca) {
                 cas.push(ca);
             }
@@ -134,32 +135,61 @@ impl Takeover<'_> {
             .iter()
             .flat_map(|it| &it.members)
             .find(|it| it.id == self.old.identity.member.0);
-        let (tls, urls) = match purpose {
+        let urls = match purpose {
             Purpose::Peer => {
                 let listed = own.map(|it| parse(&it.peer_urls)).unwrap_or_default();
-                (
-                    &config.peer_tls,
-                    [&member.initial_advertise_peer_urls[..], &member.listen_peer_urls, &listed]
-                        .concat(),
-                )
+                [&member.initial_advertise_peer_urls[..], &member.listen_peer_urls, &listed]
+                    .concat()
             }
-            _ => (
-                &config.client_tls,
-                [&member.advertise_client_urls[..], &member.listen_client_urls].concat(),
-            ),
+            _ => [&member.advertise_client_urls[..], &member.listen_client_urls].concat(),
         };
-        let files =
-            [&tls.cert_file, &tls.client_cert_file].into_iter().flatten().filter(|_| !tls.auto);
-        let old = files.filter_map(|file| certificates_in(file).into_iter().next());
-        let old = old.flat_map(|info| info.hosts).filter(|host| !self.is_of_another(host));
+        let old = self.old_hosts(purpose).into_iter();
+        let old = old.filter(|host| ServerNames::accepts(host) && !self.is_of_another(host));
         let sources =
             self.others.urls().filter(|_| purpose == Purpose::Peer).filter_map(source_address);
         let mut hosts = own_names();
         hosts.extend(urls.iter().filter_map(named_host).chain(sources).chain(old));
-        hosts.extend(context::sans(self.args, &SAN)?);
+        let given = context::sans(self.args, &SAN)?;
+        if let Some(name) = given.iter().find(|name| !ServerNames::accepts(name)) {
+            return Err(CommandError::Usage(format!(
+                "--san: no server can have the name {name:?}"
+            )));
+        }
+        hosts.extend(given);
         let mut seen = std::collections::HashSet::new();
         hosts.retain(|host| seen.insert(host.clone()));
         Ok(hosts)
+    }
+
+    /// The names in the old certificates of a port.
+    fn old_hosts(&self, purpose: Purpose) -> Vec<String> {
+        let config = &self.old.config;
+        let tls = if purpose == Purpose::Peer { &config.peer_tls } else { &config.client_tls };
+        let files =
+            [&tls.cert_file, &tls.client_cert_file].into_iter().flatten().filter(|_| !tls.auto);
+        let leaves = files.filter_map(|file| usable_certificates(file).into_iter().next());
+        leaves.flat_map(|leaf| leaf.hosts).filter(|host| !is_reserved(host)).collect()
+    }
+
+    /// Those old names that are neither a host name nor an address, such as "" or a subnet.
+    pub(super) fn names_left_out(&self) -> BTreeSet<String> {
+        let all = [Purpose::Server, Purpose::Peer].map(|purpose| self.old_hosts(purpose));
+        all.into_iter().flatten().filter(|host| !ServerNames::accepts(host)).collect()
+    }
+
+    /// Refuses the names that an issuer would refuse, to this member or to the next.
+    pub(super) fn check_names(&self) -> Result<(), CommandError> {
+        for purpose in [Purpose::Server, Purpose::Peer] {
+            let count = self.hosts(purpose)?.iter().filter(|host| !host.contains('*')).count();
+            if count > MAX_HOSTS && !self.others.0.is_empty() {
+                return Err(CommandError::Failed(format!(
+                    "the member's certificate would have {count} names, and a token grants at most \
+                     {MAX_HOSTS}, so nothing was changed. Give each member a certificate of the old \
+                     CA with fewer names, and repeat the command"
+                )));
+            }
+        }
+        Ok(())
     }
 
     fn is_of_another(&self, host: &str) -> bool {

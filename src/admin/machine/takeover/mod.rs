@@ -29,6 +29,7 @@ use etcd_installation::{CertTask, Installation};
 use etcd_pki::certs::{ADMIN, Layout};
 use etcd_pki::issuer::{Role, Token};
 use old_member::{OldMember, Others, has_expired, loss_by_restarting};
+use old_ways::OldTls;
 use restart::Restart;
 use saved::{SAVED_DIR, Saved, Unfinished};
 use turn::Turn;
@@ -37,6 +38,7 @@ struct Takeover<'a> {
     old: OldMember,
     voters: Option<Voters>,
     others: Others,
+    tls: OldTls,
     layout: Layout,
     args: &'a Args,
     context: &'a Context,
@@ -86,7 +88,8 @@ pub(crate) fn run(
     old_ways::check_free(&old, &layout)?;
     let voters = Voters::around(&old.config)?;
     let others = Others::of(&old.config, old.identity.member.0, voters.as_ref());
-    Takeover { old, voters, others, layout, args, context }.run(token).map(Some)
+    let tls = OldTls::read(&old, &others)?;
+    Takeover { old, voters, others, tls, layout, args, context }.run(token).map(Some)
 }
 
 /// Completes a takeover whose files are in place. A new token is for the usual repair.
@@ -148,6 +151,7 @@ pub(crate) fn token_command(name: &str) -> String {
 impl Takeover<'_> {
     fn run(self, token: Option<&Token>) -> Result<Report, CommandError> {
         let Self { old, layout, args, context, .. } = &self;
+        self.check_names()?;
         let link = if token.is_some() { Link::None } else { self.link()? };
         match token {
             Some(token) => self.check_token(token)?,
@@ -159,7 +163,7 @@ impl Takeover<'_> {
             && token
                 .is_some_and(|token| matches!(Root::of(token, layout), Root::Same | Root::Missing));
         let has_leftovers = !is_resumed && (layout.root().exists() || layout.has_ca());
-        let plan = self.plan(token, &link, &carried, has_leftovers);
+        let plan = self.plan(token, &link, &carried, has_leftovers)?;
         if let Some(preview) = args.guard(&plan)? {
             return Ok(preview);
         }
@@ -178,7 +182,7 @@ impl Takeover<'_> {
         };
         report.steps(&steps);
         report.set("changed", true.into());
-        old_ways::record(old, &self.others, layout, context)?;
+        old_ways::record(old, &self.others, &self.tls, layout, context)?;
         let layout = Layout::of(layout.dir());
         let turn = Turn::wait(&old.config, &layout, &plan, args, context)?;
         let saved = self.switch(&carried, Unfinished::takeover(token))?;
@@ -198,7 +202,7 @@ impl Takeover<'_> {
         link: &Link,
         carried: &Carried,
         has_leftovers: bool,
-    ) -> Plan {
+    ) -> Result<Plan, CommandError> {
         let Self { old, layout, context, .. } = self;
         let dir = layout.dir().display();
         let member = &old.config.member;
@@ -229,6 +233,7 @@ impl Takeover<'_> {
             ),
             (None, _) => format!("create CAs and certificates in {dir}"),
         });
+        self.describe_old_files(token, &mut plan)?;
         plan.change(format!("move the member and its settings to the package's unit, and keep the old files in {SAVED_DIR}"));
         if carried.user != "etcd" {
             plan.change(format!("keep running the member as the user {}", carried.user));
@@ -248,7 +253,33 @@ impl Takeover<'_> {
         {
             plan.harm(Harm::Quorum, cause);
         }
-        plan
+        Ok(plan)
+    }
+
+    fn describe_old_files(
+        &self,
+        token: Option<&Token>,
+        plan: &mut Plan,
+    ) -> Result<(), CommandError> {
+        let left_out = Vec::from_iter(self.names_left_out().iter().map(|name| format!("{name:?}")));
+        if !left_out.is_empty() {
+            plan.change(format!(
+                "leave out these names of the old certificates, which are not valid: {}",
+                left_out.join(", ")
+            ));
+        }
+        let given_ca = token.is_none().then(|| self.args.get(&OLD_CA)).flatten();
+        let given_ca = given_ca.map(context::absolute).transpose()?;
+        let expiries = self.tls.expiries(given_ca.as_ref())?;
+        if !expiries.is_empty() {
+            let now = self.context.seconds();
+            let dates = Vec::from_iter(expiries.iter().map(|expiry| expiry.describe(now)));
+            plan.change(format!(
+                "follow changes to the member's old certificates, CAs and CRLs:\n      {}",
+                dates.join("\n      ")
+            ));
+        }
+        Ok(())
     }
 
     /// Exchanges the files while the old server still runs, and puts them back if ours could not start.
@@ -268,7 +299,8 @@ impl Takeover<'_> {
     fn check_new_unit(&self, carried: &Carried) -> Result<(), CommandError> {
         let unit = new_unit(self.context)?;
         carried.check(&self.old, &unit)?;
-        if let Some(cure) = unit.denial().and_then(|denial| denial.command) {
+        let denial = unit.denial_with_old_files(&self.tls.client, &self.tls.peer);
+        if let Some(cure) = denial.and_then(|denial| denial.command) {
             eprintln!("running this command to open the sandbox: {cure}");
             systemctl::run("sh", &["-c", &cure])?;
         }

@@ -9,7 +9,8 @@ use etcd_base::types::url::Url;
 use etcd_cluster::startup::{Identity, stored_identity};
 use etcd_config::Config;
 use etcd_installation::{CertTask, Installation};
-use etcd_pki::certs::{CertificateInfo, certificates_in};
+use etcd_net::transport::old_certificates;
+use etcd_pki::certs::CertificateInfo;
 use etcd_storage::datadir::is_same;
 
 /// The parents that do not start a server again after it has ended.
@@ -93,8 +94,14 @@ impl OldMember {
     pub(super) fn served(&self) -> Vec<CertificateInfo> {
         let is_used = self.config.member.listen_client_urls.iter().any(|url| url.scheme.is_tls());
         let file = self.config.client_tls.cert_file.as_deref().filter(|_| is_used);
-        file.map(certificates_in).unwrap_or_default()
+        file.map(usable_certificates).unwrap_or_default()
     }
+}
+
+/// The certificates that a server would find in a file. A takeover first refuses a member that
+/// needs an unreadable one, by [`super::old_ways::OldTls::read`].
+pub(super) fn usable_certificates(file: &Path) -> Vec<CertificateInfo> {
+    old_certificates(file).unwrap_or_default()
 }
 
 /// The server that runs on this data directory.
@@ -168,8 +175,8 @@ pub(crate) fn loss_by_restarting(
 pub(crate) fn has_expired(config: &Config, now: i64) -> bool {
     let tls = &config.peer_tls;
     let leaves = [&tls.cert_file, &tls.client_cert_file].into_iter().flatten();
-    let leaves = leaves.filter_map(|file| Some(certificates_in(file).first()?.not_after));
-    let cas = tls.trusted_ca_file.iter().flat_map(|file| certificates_in(file));
+    let leaves = leaves.filter_map(|file| Some(usable_certificates(file).first()?.not_after));
+    let cas = tls.trusted_ca_file.iter().flat_map(|file| usable_certificates(file));
     leaves.chain(cas.map(|ca| ca.not_after).max()).any(|end| end < now)
 }
 

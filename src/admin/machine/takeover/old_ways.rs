@@ -1,18 +1,21 @@
 //! Records what an old member accepts, and makes room for the built-in CAs' files.
 
-use std::path::{Path, PathBuf};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 use super::old_member::{OldMember, Others};
 use crate::cert::context::{self, Context};
 use crate::error::CommandError;
-use etcd_base::files::FileText;
-use etcd_base::types::transition::directory;
+use etcd_base::types::tls_settings::TlsLimits;
+use etcd_base::types::transition::{OldExpiry, Original, directory};
 use etcd_base::types::url::Url;
 use etcd_config::{OldWays, Tls};
+use etcd_net::transport::{Material, OldCopy, TlsError, old_expiry};
 use etcd_pki::certs::{
     CertError, Layout, New, Owner, Purpose, Side, certificates_in, delete_cas, make_dir,
     remove_file, remove_tree, rename, set_cas_aside, write_all, write_json,
 };
+use etcd_storage::datadir::passed_crl_file;
 
 /// Everything in the directory that belongs to one set of CAs.
 fn own_entries(layout: &Layout) -> Vec<PathBuf> {
@@ -75,10 +78,62 @@ fn succeeds_old_certificate(old: &OldMember, layout: &Layout) -> bool {
     old.served().iter().any(|old| new.iter().any(|new| new.issuer == old.issuer))
 }
 
-/// Writes the record, with copies of the files that it names: the sandbox may hide the originals.
+/// The TLS settings that an old member uses. Those of a port without TLS are empty.
+pub(super) struct OldTls {
+    pub(super) client: Tls,
+    pub(super) peer: Tls,
+}
+
+impl OldTls {
+    /// Fails unless a server could start with the files.
+    pub(super) fn read(old: &OldMember, others: &Others) -> Result<Self, CommandError> {
+        let member = &old.config.member;
+        let used = |tls: &Tls, side: Side, has_tls: bool| {
+            // It has the CRLs that other members have sent.
+            let passed_crl_file = Some(passed_crl_file(&member.data_dir, side.as_str()));
+            if has_tls { Tls { passed_crl_file, ..tls.clone() } } else { Tls::default() }
+        };
+        let client_urls = [
+            &member.listen_client_urls,
+            &member.listen_client_http_urls,
+            &member.listen_metrics_urls,
+        ];
+        let is_tls = |url: &Url| url.scheme.is_tls();
+        let serves_tls = client_urls.into_iter().flatten().any(is_tls);
+        let mut client = used(&old.config.client_tls, Side::Client, serves_tls);
+        client.client_cert_file = None;
+        client.client_key_file = None;
+        let has_tls_peers = member.listen_peer_urls.iter().chain(others.urls()).any(is_tls);
+        let mut peer = used(&old.config.peer_tls, Side::Peer, has_tls_peers);
+        peer.client_cert_auth = peer.verifies_callers();
+        for tls in [&client, &peer] {
+            Material::load(tls, &TlsLimits::default()).map_err(unusable)?;
+        }
+        Ok(Self { client, peer })
+    }
+
+    /// `given_ca` is the file of `--old-ca`.
+    pub(super) fn expiries(
+        &self,
+        given_ca: Option<&PathBuf>,
+    ) -> Result<BTreeSet<OldExpiry>, CommandError> {
+        let files = self.client.certificate_files().chain(self.peer.certificate_files());
+        let expiries = files.chain(given_ca).filter_map(|file| old_expiry(file).transpose());
+        expiries.collect::<Result<_, _>>().map_err(unusable)
+    }
+}
+
+fn unusable(error: TlsError) -> CommandError {
+    CommandError::Failed(format!(
+        "one of the member's TLS files cannot be used, so nothing was changed: {error}"
+    ))
+}
+
+/// Writes the record, with copies of the files that it names.
 pub(super) fn record(
     old: &OldMember,
     others: &Others,
+    tls: &OldTls,
     layout: &Layout,
     context: &Context,
 ) -> Result<(), CommandError> {
@@ -87,65 +142,74 @@ pub(super) fn record(
         let plain = lists.iter().flat_map(|urls| urls.iter()).filter(|url| !url.scheme.is_tls());
         Vec::from_iter(plain.map(Url::to_string))
     };
-    let listed = Vec::from_iter(others.urls().cloned());
-    let client_urls = [&member.listen_client_urls[..], &member.listen_client_http_urls].concat();
-    let peer_urls = [&member.listen_peer_urls[..], &listed].concat();
-    let used = |tls: &Tls, urls: &[Url]| {
-        if urls.iter().any(|url| url.scheme.is_tls()) { tls.clone() } else { Tls::default() }
-    };
-    let mut client =
-        used(&old.config.client_tls, &[&client_urls[..], &member.listen_metrics_urls].concat());
-    (client.client_cert_file, client.client_key_file) = (None, None);
+    let mut client = tls.client.clone();
     if old.served().is_empty() || succeeds_old_certificate(old, layout) {
-        (client.cert_file, client.key_file) = (None, None);
+        client.cert_file = None;
+        client.key_file = None;
     }
-    let mut peer = used(&old.config.peer_tls, &peer_urls);
-    peer.client_cert_auth = peer.verifies_callers();
-    let owner = context::make_dir(layout, &directory(layout.dir()))?;
+    let dir = directory(layout.dir());
+    let owner = context::make_dir(layout, &dir)?;
+    let mut copies = Copies { dir, owner, originals: BTreeMap::new() };
+    let client_tls = copies.make(client, Side::Client)?;
+    let peer_tls = copies.make(tls.peer.clone(), Side::Peer)?;
+    // Nobody renews a self-signed certificate, and it may be lost with the data.
+    let self_signed = member.data_dir.join("fixtures");
+    copies.originals.retain(|_, original| !original.file().starts_with(&self_signed));
     let ways = OldWays {
         since: context.now.as_secs(),
-        plaintext_listeners: plaintext(&[&client_urls, &member.listen_peer_urls]),
+        plaintext_listeners: plaintext(&[
+            &member.listen_client_urls,
+            &member.listen_client_http_urls,
+            &member.listen_peer_urls,
+        ]),
         plaintext_advertised: plaintext(&[
             &member.advertise_client_urls,
             &member.initial_advertise_peer_urls,
-            &listed,
+            &Vec::from_iter(others.urls().cloned()),
         ]),
-        client_tls: with_copies(client, Side::Client, layout, owner)?,
-        peer_tls: with_copies(peer, Side::Peer, layout, owner)?,
-        originals: std::collections::BTreeMap::new(),
+        client_tls,
+        peer_tls,
+        originals: copies.originals,
     };
     Ok(write_json(&OldWays::path(layout.dir()), &ways, owner)?)
 }
 
-fn with_copies(
-    mut tls: Tls,
-    side: Side,
-    layout: &Layout,
+struct Copies {
+    dir: PathBuf,
     owner: Option<Owner>,
-) -> Result<Tls, CommandError> {
-    for (file, name) in [
-        (&mut tls.cert_file, "crt"),
-        (&mut tls.key_file, "key"),
-        (&mut tls.client_cert_file, "dial.crt"),
-        (&mut tls.client_key_file, "dial.key"),
-        (&mut tls.trusted_ca_file, "ca.crt"),
-        (&mut tls.crl_file, "crl"),
-    ] {
-        let Some(file) = file else { continue };
-        let copy = directory(layout.dir()).join(format!("old-{}.{name}", side.as_str()));
-        write_all(&[New::private(&copy, &as_pem(file)?, owner)])?;
-        *file = copy;
-    }
-    Ok(tls)
+    originals: BTreeMap<PathBuf, Original>,
 }
 
-/// The text of a file. A CRL may be in DER.
-fn as_pem(file: &Path) -> Result<zeroize::Zeroizing<String>, CommandError> {
-    let failed = |source| CertError::Read { path: file.to_owned(), source };
-    let bytes = zeroize::Zeroizing::new(etcd_base::files::read(file).map_err(failed)?);
-    let text = FileText::decode(&bytes).lossy();
-    if text.contains("-----BEGIN") {
-        return Ok(text);
+impl Copies {
+    /// Copies the files of a port, and returns its settings with the paths of the copies.
+    fn make(&mut self, tls: Tls, side: Side) -> Result<Tls, CommandError> {
+        let pair = |certificate: Option<PathBuf>, key: Option<PathBuf>| {
+            Some(Original::Pair { certificate: certificate?, key: key? })
+        };
+        let served = self.copy(pair(tls.cert_file, tls.key_file), side, "pem")?;
+        let dialling =
+            self.copy(pair(tls.client_cert_file, tls.client_key_file), side, "dial.pem")?;
+        Ok(Tls {
+            cert_file: served.clone(),
+            key_file: served,
+            client_cert_file: dialling.clone(),
+            client_key_file: dialling,
+            trusted_ca_file: self.copy(tls.trusted_ca_file.map(Original::Cas), side, "ca.crt")?,
+            crl_file: self.copy(tls.crl_file.map(Original::Crl), side, "crl")?,
+            ..tls
+        })
     }
-    Ok(etcd_base::types::pem::encode(etcd_base::types::pem::CRL, &bytes).into())
+
+    fn copy(
+        &mut self,
+        original: Option<Original>,
+        side: Side,
+        ending: &str,
+    ) -> Result<Option<PathBuf>, CommandError> {
+        let Some(original) = original else { return Ok(None) };
+        let copy = self.dir.join(format!("old-{}.{ending}", side.as_str()));
+        write_all(&[New::private(&copy, &OldCopy::of(&original)?.text, self.owner)])?;
+        self.originals.insert(copy.clone(), original);
+        Ok(Some(copy))
+    }
 }

@@ -66,7 +66,9 @@ impl Restart<'_> {
             None => report.say("etcd.service is running, and votes once a majority of the members has been taken over"),
         }
         report.set("transition", "open".into());
-        let mut next = Overview::take(self.config)?.next_steps();
+        let overview = Overview::take(self.config)?;
+        overview.stale_files().into_iter().for_each(|problem| report.warn(problem));
+        let mut next = overview.next_steps();
         next.extend(root_key_advice(self.layout));
         report.next(&next);
         Ok(())

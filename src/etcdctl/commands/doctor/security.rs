@@ -9,12 +9,13 @@ use etcd_admin::checklist::{Finding, Severity};
 use etcd_archive::moment::display_length;
 use etcd_base::telemetry::metrics::Sample;
 use etcd_base::types::schedule::MAX_NOTICE;
+use etcd_base::types::transition::OldExpiry;
 use etcd_base::types::url::Url;
 use etcd_installation::{Advice, Certificates, ClientTask, Installation, RotationStep};
 
 const DAY: f64 = 86_400.0;
 const CLIENT_NOTICE: f64 = 7.0 * DAY;
-const NOT_AFTER: &str = "etcd_rs_tls_certificate_not_after_timestamp_seconds";
+pub(super) const NOT_AFTER: &str = "etcd_rs_tls_certificate_not_after_timestamp_seconds";
 const OVERDUE: &str = "etcd_rs_tls_certificate_overdue_timestamp_seconds";
 const PLAINTEXT: &str = "etcd_rs_network_plaintext_listeners";
 
@@ -73,6 +74,8 @@ fn certificates(
     for (file, kind, end) in files {
         let (what, notice) = match kind {
             "authority" => ("A CA", MAX_NOTICE),
+            OldExpiry::CA => ("An old CA", MAX_NOTICE),
+            OldExpiry::CERTIFICATE => ("An old certificate", usual),
             "revocations" => ("A revocation list", 0),
             _ => ("A certificate", usual),
         };
@@ -109,6 +112,12 @@ fn with_renewal(
     let on = if is_beside { survey.for_certificates() } else { survey.installation_at(probe) };
     let rotate = |step| Advice::RotateCas { step };
     match (kind, &survey.pods) {
+        (OldExpiry::CA | OldExpiry::CERTIFICATE, _) => finding.advise(
+            "The clients and members that still use the old CA depend on it. Put a renewed one into \
+                that file, or end the transition to mutual TLS. To see who is left:",
+            &Advice::ShowTransition,
+            &Installation::unknown(),
+        ),
         ("revocations", _) => finding.advice(
             "Have the CA sign a new revocation list, and replace the file. A \
                 list created by `etcd cert` expires only when its CA expires.",

@@ -2,14 +2,37 @@
 
 use super::probe::Probe;
 use super::report::Report;
+use super::security::NOT_AFTER;
 use super::survey::{Survey, name_of};
 use etcd_admin::checklist::{Finding, Severity};
-use etcd_base::types::transition::OPEN_METRIC;
+use etcd_base::types::clock::unix_time;
+use etcd_base::types::transition::{OPEN_METRIC, OldExpiry, STALE_METRIC};
 use etcd_installation::{Advice, Installation};
 
 impl Probe {
     pub(super) fn is_in_transition(&self) -> bool {
         self.metrics.is_set(OPEN_METRIC)
+    }
+
+    /// A clause for each date of the member's old files, and for those that it cannot follow.
+    fn old_files(&self) -> Vec<String> {
+        let now = unix_time().as_secs().cast_signed();
+        let mut clauses = Vec::new();
+        for sample in self.metrics.all(NOT_AFTER) {
+            let expiry = OldExpiry {
+                not_after: sample.value as i64,
+                is_ca: sample.label("kind") == OldExpiry::CA,
+                file: sample.label("file").into(),
+                ..OldExpiry::default()
+            };
+            if sample.label("kind") == expiry.kind() {
+                clauses.push(expiry.describe(now));
+            }
+        }
+        if self.metrics.value(STALE_METRIC).is_some_and(|count| count > 0.0) {
+            clauses.push("an old file cannot be used, so its last good copy applies".to_owned());
+        }
+        clauses
     }
 }
 
@@ -54,6 +77,11 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
         };
         Some(format!("{} {state}", name_of(member)))
     });
+    let old_files = survey.members.iter().flat_map(|member| {
+        let clauses = survey.probe_of(member.id).map(Probe::old_files).unwrap_or_default();
+        clauses.into_iter().map(move |clause| format!("on {}, {clause}", name_of(member)))
+    });
+    let evidence = evidence.chain(old_files);
     let summary = "The transition to mutual TLS is unfinished, so plaintext or the old CA still gives access.";
     let finding = Finding::new(Severity::Warning, "transition", summary).evidence(evidence);
     let on = Installation::unknown();

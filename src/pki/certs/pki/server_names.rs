@@ -41,6 +41,11 @@ fn canonical(name: &str) -> Option<String> {
 }
 
 impl ServerNames {
+    /// Whether a server may have this name.
+    pub fn accepts(name: &str) -> bool {
+        canonical(name).is_some()
+    }
+
     /// Takes over another machine's changes, except those that could not have been made here.
     pub fn merge(&mut self, names: &[ServerName]) {
         for ServerName { name, version, is_present } in names {

@@ -18,7 +18,8 @@ use crate::report::Report;
 use etcd_base::types::transition::Transition;
 use etcd_cluster::startup::stored_identity;
 use etcd_command::guard::{Harm, Plan};
-use etcd_config::Config;
+use etcd_config::{Config, OldWays};
+use etcd_net::transport::OldCopy;
 use etcd_pki::certs::remove_file;
 
 const START_TIMEOUT: Duration = Duration::from_secs(5 * 60);
@@ -91,6 +92,7 @@ fn add_harms(local: &Local, context: &Context, plan: &mut Plan) -> Result<(), Co
                 .to_owned(),
         ));
     }
+    check_originals(local)?;
     let own = stored_identity(config).map(|identity| identity.member.0);
     let users = overview.members.iter().filter(|member| {
         member.reported().is_some_and(|it| Some(it.member) != own)
@@ -125,6 +127,21 @@ fn add_harms(local: &Local, context: &Context, plan: &mut Plan) -> Result<(), Co
             Harm::Access,
             format!("this member would refuse the clients that use new certificates: {names}"),
         );
+    }
+    Ok(())
+}
+
+/// Refuses if the old unit could not start. The copies may be all that is left of its files.
+fn check_originals(local: &Local) -> Result<(), CommandError> {
+    let record = OldWays::read(local.layout.dir()).map_err(CommandError::Failed)?;
+    for (copy, original) in record.unwrap_or_default().originals {
+        OldCopy::of(&original).map_err(|error| {
+            CommandError::Failed(format!(
+                "the member could not start with its old settings, so nothing was changed: {error}. \
+                 Restore that file, and repeat the command. Its last good contents are in {}",
+                copy.display()
+            ))
+        })?;
     }
     Ok(())
 }

@@ -34,7 +34,8 @@ pub(crate) static COMMAND: Command = Command {
 certificates from another CA. The member then accepts new certificates beside the old ways, until the
 transition is finished.
 
-`status` shows how far each member is, and the clients that still use the old ways.
+`status` shows how far each member is, when its old certificates and CAs expire, and the clients that
+still use the old ways.
 
 `finish` has all members require mutual TLS, without a restart. Run it on a member that has the CA
 keys. If a member has lately seen a client with plaintext or an old certificate, the command names
@@ -125,10 +126,12 @@ fn status(local: &Local) -> Result<Report, CommandError> {
         report.say(
             other_cas.unwrap_or_else(|| format!("{} {}", member.name, member.state(has_closed))),
         );
+        member.expiries().into_iter().for_each(|line| report.say(format!("  {line}")));
     }
     if has_closed {
         return Ok(report);
     }
+    overview.stale_files().into_iter().for_each(|problem| report.warn(problem));
     let clients = overview.old_clients(local.seen_within);
     report.set("old_clients", serde_json::json!(clients));
     let start = etcd_base::types::clock::unix_time().as_secs().saturating_sub(local.seen_within);

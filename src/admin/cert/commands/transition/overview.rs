@@ -32,6 +32,18 @@ impl MemberProgress {
         self.progress.as_ref().ok()?.as_ref()
     }
 
+    /// A clause for each old certificate or CA file that the member still uses.
+    pub(super) fn expiries(&self) -> Vec<String> {
+        let Some(progress) = self.reported().filter(|own| own.stage != Transition::Closed) else {
+            return Vec::new();
+        };
+        let Some(files) = &progress.old_files else {
+            return vec!["upgrade it to see when its old certificates expire".to_owned()];
+        };
+        let now = unix_time().as_secs().cast_signed();
+        files.expiries.iter().map(|expiry| expiry.describe(now)).collect()
+    }
+
     /// What to do about a member that does not respond.
     pub(super) fn how_to_return(&self) -> String {
         format!(
@@ -102,10 +114,26 @@ impl Overview {
         self.members.iter().filter_map(MemberProgress::reported)
     }
 
+    /// A sentence for each old file whose changes a member cannot follow.
+    pub(crate) fn stale_files(&self) -> Vec<String> {
+        let mut sentences = Vec::new();
+        for member in &self.members {
+            let files = member.reported().and_then(|progress| progress.old_files.as_ref());
+            let problems = files.into_iter().flat_map(|files| &files.problems);
+            sentences.extend(problems.map(|problem| format!("{} {problem}", member.name)));
+        }
+        sentences
+    }
+
     pub(super) fn json(&self, has_closed: bool) -> Value {
-        let of = |it: &MemberProgress| {
-            let stage = it.reported().map(|it| it.stage);
-            json!({"id": format!("{:x}", it.id), "name": it.name, "stage": stage, "state": it.state(has_closed)})
+        let of = |member: &MemberProgress| {
+            json!({
+                "id": format!("{:x}", member.id),
+                "name": member.name,
+                "stage": member.reported().map(|progress| progress.stage),
+                "state": member.state(has_closed),
+                "old_files": member.reported().map(|progress| &progress.old_files),
+            })
         };
         self.members.iter().map(of).collect()
     }
