@@ -57,14 +57,19 @@ impl Client<'_> {
         self.certificate().is_some_and(CertificateInfo::is_tied_to_member)
     }
 
-    fn certificate(&self) -> Option<&CertificateInfo> {
+    /// Whether the certificate belongs to the machine of a member that is not in the cluster.
+    pub(crate) fn has_left(self, backend: &Backend) -> bool {
+        self.certificate().is_some_and(|certificate| has_left(backend, certificate))
+    }
+
+    /// `None` unless a built-in CA has signed it.
+    pub(crate) fn certificate(&self) -> Option<&CertificateInfo> {
         self.connection.filter(|connection| connection.role.is_some())?.certificate.as_deref()
     }
 
     fn holder(self, backend: &Backend) -> Option<Holder> {
         let role = self.connection?.role?;
-        let has_left = self.certificate().is_some_and(|certificate| has_left(backend, certificate));
-        Some(Holder { role, is_forwarded: self.is_forwarded, has_left })
+        Some(Holder { role, is_forwarded: self.is_forwarded, has_left: self.has_left(backend) })
     }
 }
 

@@ -8,6 +8,7 @@ mod access;
 mod activity;
 pub mod backend;
 pub mod check;
+mod departed;
 pub mod downgrade;
 pub mod errors;
 pub mod grpc;

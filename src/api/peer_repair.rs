@@ -1,6 +1,6 @@
 //! The endpoints of the peer port through which a machine repairs its membership. Like every call
 //! between members they need a peer certificate, where those are checked, and no user. Where they
-//! are not, [`is_permitted`] limits the caller.
+//! are not, [`is_permitted`] limits the caller, and [`Departed`] limits a machine that was removed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +13,9 @@ use axum::routing::{get, post};
 use axum::{Extension, Router};
 use tokio::time::timeout;
 
+use super::access::Client;
 use super::backend::Backend;
+use super::departed::Departed;
 use super::http::respond;
 use etcd_audit::{OK, Pending};
 use etcd_base::types::ids::MemberId;
@@ -35,7 +37,7 @@ pub(super) fn router(backend: &Arc<Backend>) -> Router {
     Router::new()
         .route(STANDING_PATH, get(standing))
         .route(DEFAULTS_3_3_PATH, get(defaults_3_3))
-        .route(REPAIR_PATH, post(repair))
+        .route(REPAIR_PATH, post(repair).layer(Extension(Arc::new(Departed::default()))))
         .with_state(Arc::clone(backend))
 }
 
@@ -78,22 +80,24 @@ async fn standing(State(backend): State<Arc<Backend>>) -> Response {
 
 async fn repair(
     State(backend): State<Arc<Backend>>,
+    Extension(departed): Extension<Arc<Departed>>,
     caller: Option<Extension<Identity>>,
     body: Bytes,
 ) -> Response {
     let caller = caller.map(|Extension(caller)| caller);
     match serde_json::from_slice(&body) {
-        Ok(request) => respond::json_line(&take_step(&backend, caller, request).await),
+        Ok(request) => respond::json_line(&take_step(&backend, &departed, caller, request).await),
         Err(_) => respond::text(StatusCode::BAD_REQUEST, "error unmarshalling request\n"),
     }
 }
 
 async fn take_step(
     backend: &Backend,
+    departed: &Departed,
     caller: Option<Identity>,
     request: RepairRequest,
 ) -> Result<u64, Refusal> {
-    let change = match request.step {
+    let change = match request.step.clone() {
         Step::Update { id, peer_urls } => {
             Change::Update { id: MemberId(id), peer_urls: valid(&peer_urls)? }
         }
@@ -107,7 +111,8 @@ async fn take_step(
         Step::PromoteLater { id } => Change::PromoteLater(MemberId(id)),
     };
     let is_verified = caller.as_ref().is_some_and(|caller| caller.certificate.is_some());
-    let entry = change.audit_entry("Repair", caller);
+    let entry = change.audit_entry("Repair", caller.clone());
+    let client = Client { connection: caller.as_ref(), is_forwarded: false };
     let attempt = async {
         let history = backend.node.lineage().history.id();
         if (request.cluster, request.history) != (backend.cluster.0, history) {
@@ -120,7 +125,19 @@ async fn take_step(
         if !is_verified {
             check_unverified(backend, &change).await?;
         }
-        make(backend, change).await
+        let Some(certificate) = client.certificate().filter(|_| client.may_leave()) else {
+            return make(backend, change).await;
+        };
+        // A member that lags may not know yet who was added or removed.
+        backend.linear.read_index().await.map_err(|error| refusal(error, true))?;
+        let members =
+            backend.members_now().await.map_err(|error| refusal(error.message(), true))?;
+        if client.has_left(backend) {
+            departed.check(certificate, &request, &members).map_err(|why| refusal(why, false))?;
+        }
+        let id = make(backend, change).await?;
+        departed.note(certificate, &request.step);
+        Ok(id)
     };
     let Some(log) = backend.audit.clone() else { return attempt.await };
     let mut pending = Pending::new(log, entry);

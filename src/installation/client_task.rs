@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use etcd_base::types::shell::{shell_path, shell_word};
+use etcd_config::Config;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientTask {
@@ -15,6 +16,11 @@ pub enum ClientTask {
     EnableAuthentication,
     RemoveMember {
         id: u64,
+    },
+    /// Lets a machine that an administrator has removed rejoin.
+    AddMember {
+        name: String,
+        peer_urls: Vec<String>,
     },
     ListMembers,
     ShowLoad,
@@ -32,6 +38,13 @@ pub enum ClientTask {
 }
 
 impl ClientTask {
+    /// Adds the member with these settings.
+    pub fn add_again(config: &Config) -> Self {
+        let urls = &config.member.initial_advertise_peer_urls;
+        let peer_urls = urls.iter().map(ToString::to_string).collect();
+        Self::AddMember { name: config.member.name.clone(), peer_urls }
+    }
+
     pub(crate) fn kind(&self) -> &'static str {
         match self {
             Self::Compact { .. } => "compact",
@@ -39,6 +52,7 @@ impl ClientTask {
             Self::DisarmAlarms => "disarm-alarms",
             Self::EnableAuthentication => "enable-authentication",
             Self::RemoveMember { .. } => "remove-member",
+            Self::AddMember { .. } => "add-member",
             Self::ListMembers => "list-members",
             Self::ShowLoad => "show-load",
             Self::ShowSpace => "show-space",
@@ -49,13 +63,18 @@ impl ClientTask {
         }
     }
 
-    pub(crate) fn command(&self, flags: &[String]) -> String {
+    pub fn command(&self, flags: &[String]) -> String {
         let command = match self {
             Self::Compact { revision } => format!("etcdctl compaction --physical {revision}"),
             Self::Defragment => "etcdctl defrag --cluster".to_owned(),
             Self::DisarmAlarms => "etcdctl alarm disarm".to_owned(),
             Self::EnableAuthentication => "etcdctl auth init".to_owned(),
             Self::RemoveMember { id } => format!("etcdctl member remove {id:x}"),
+            Self::AddMember { name, peer_urls } => format!(
+                "etcdctl member add {} --learner --peer-urls={}",
+                shell_word(name),
+                shell_word(&peer_urls.join(","))
+            ),
             Self::ListMembers => "etcdctl member list".to_owned(),
             Self::ShowLoad => "etcdctl top".to_owned(),
             Self::ShowSpace => "etcdctl du".to_owned(),

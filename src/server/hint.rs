@@ -4,9 +4,9 @@ use std::error::Error;
 use std::io::ErrorKind;
 
 use super::ServerError;
-use etcd_cluster::startup::{PlanError, unfinished_join};
+use etcd_cluster::startup::{PlanError, may_need_administrator, unfinished_join};
 use etcd_config::{Config, Launch};
-use etcd_installation::{Advice, Installation};
+use etcd_installation::{Advice, ClientTask, Installation};
 use etcd_lifecycle::{Exclusion, MemberFileError, Obstacle, Refusal};
 use etcd_storage::datadir;
 use etcd_storage::datadir::inspect;
@@ -60,11 +60,16 @@ impl<'a> Hints<'a> {
     }
 
     pub(super) fn after_removal(&self) -> Option<String> {
-        self.say(
+        let rejoin = self.say(
             "to keep the old data in the subdirectory set-aside/ and make this machine a member \
              again",
             &Advice::Rejoin,
-        )
+        )?;
+        if !may_need_administrator(self.config) {
+            return Some(rejoin);
+        }
+        let add = ClientTask::add_again(self.config).command(&[]);
+        Some(format!("{rejoin}; unless the cluster was recovered, first run `{add}` on a member"))
     }
 
     /// What ends the wait of a member that cannot rejoin by itself.

@@ -22,10 +22,10 @@ use etcd_command::guard::DRY_RUN;
 use etcd_command::runtime;
 use etcd_installation::{CertTask, Installation, RotationStep, restore_pki_directories};
 use etcd_pki::certs::{
-    CertError, CertificateInfo, Files, Layout, Lifetimes, Owner, Purpose,
+    CertError, CertificateInfo, Files, Layout, Lifetimes, Owner, Pki, Purpose,
     make_dir as make_cert_dir, read_pem,
 };
-use etcd_pki::issuer::AllIssuers;
+use etcd_pki::issuer::{AllIssuers, Removed, current_removal};
 
 /// The time for one exchange with another issuer, which may bring many batches of records.
 pub(crate) const SYNC_TIMEOUT: Duration = Duration::from_secs(120);
@@ -267,6 +267,22 @@ pub(crate) fn readable_layout(args: &Args) -> Result<Layout, CommandError> {
 
 pub(crate) fn block_on<T>(job: impl Future<Output = T>) -> Result<T, CommandError> {
     runtime::block_on(job).map_err(CommandError::Failed)
+}
+
+/// Why this machine's CA keys sign nothing, if its member was removed. It takes the lock of the CA
+/// directory, so call it before opening that.
+pub(crate) fn removal(layout: &Layout) -> Result<Option<Removed>, CommandError> {
+    Ok(block_on(current_removal(layout))??)
+}
+
+/// Like [`Pki::open`], for a command that signs or revokes, which only a member's machine does.
+pub(crate) fn open_to_sign(layout: Layout, context: &Context) -> Result<Pki, CommandError> {
+    refuse_removed(&layout)?;
+    Ok(Pki::open(layout, context.now)?)
+}
+
+pub(crate) fn refuse_removed(layout: &Layout) -> Result<(), CommandError> {
+    removal(layout)?.map_or(Ok(()), |removed| Err(CommandError::Failed(removed.to_string())))
 }
 
 /// Exchanges records and revocations with the other issuers.

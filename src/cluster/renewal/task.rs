@@ -19,7 +19,7 @@ use etcd_pki::certs::{
     CertError, Files, Layout, Pki, Present, Purpose, Reason, TrustState, Verdict, Wanted,
     own_names, verdict,
 };
-use etcd_pki::issuer::{IssuerAddress, IssuerError};
+use etcd_pki::issuer::{IssuerAddress, IssuerError, removal};
 
 /// How often a certificate is reread: it, or its CA, may have been replaced by hand.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -222,7 +222,7 @@ impl Renewer {
         let has_timer = Arc::clone(&self.has_timer);
         let signed = spawn_blocking(move || -> Result<bool, CertError> {
             let layout = Layout::around(&files.certificate);
-            if !known.is_optional(&layout) || has_timer() {
+            if !known.is_optional(&layout) || has_timer() || removal(&layout)?.is_some() {
                 return Ok(false);
             }
             let pki = Pki::open(layout, unix_time())?;

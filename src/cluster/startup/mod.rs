@@ -35,11 +35,12 @@ pub use probe::peer_credentials;
 pub use programs::{Missing, PREPARED_PATH, Prepared, go_members, wait_for_majority};
 pub use proxied_cluster::{ClusterUrls, cluster_urls, initial_peer_urls};
 pub use rejoin::{
-    RejoinError, diagnose, is_sole_member, next_repair, repair, set_aside, standings,
-    stored_identity, unfinished_join, unfinished_join_in,
+    RejoinError, diagnose, is_sole_member, may_need_administrator, needs_administrator,
+    next_repair, repair, set_aside, standings, stored_identity, unfinished_join,
+    unfinished_join_in,
 };
 pub use repair_messages::{
-    DEFAULTS_3_3_PATH, REPAIR_PATH, Refusal, RepairRequest, STANDING_PATH, Step,
+    DEFAULTS_3_3_PATH, REPAIR_PATH, Refusal, RepairRequest, Returner, STANDING_PATH, Step,
 };
 pub use successor::{check_not_replaced, watch_for_successor};
 pub use transition::progress_at;

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::inquiry::Inquiry;
 use super::probe::{self, Dialer};
-use super::repair_messages::{REPAIR_PATH, Refusal, RepairRequest, Step};
+use super::repair_messages::{REPAIR_PATH, Refusal, RepairRequest, Returner, Step};
 use etcd_base::types::identity::Identity;
 use etcd_base::types::ids::MemberId;
 use etcd_base::types::pki_files::JOINING;
@@ -19,6 +19,7 @@ use etcd_lifecycle::{
     Survey,
 };
 use etcd_net::transport::Credentials;
+use etcd_pki::certs::{CertificateInfo, certificates_in};
 use etcd_storage::{StorageError, datadir};
 
 /// How long a change is repeated that the cluster may accept later. Members must have been
@@ -100,6 +101,42 @@ pub async fn standings(config: &Config, credentials: Option<&Credentials>) -> Ve
     Inquiry::without_directory(config, credentials).survey().await.views
 }
 
+/// Whether the other members refuse this repair until an administrator has added the machine.
+pub fn needs_administrator(config: &Config, repair: &Repair) -> bool {
+    let Repair::Rejoin { contact, entry: Entry::Add | Entry::Standby(None), .. } = repair else {
+        return false;
+    };
+    may_need_administrator(config) && !returner(config).may_add_itself(contact.history)
+}
+
+/// Whether this member cannot undo its removal. The others know a removed machine only by a
+/// certificate of the built-in CAs.
+pub fn may_need_administrator(config: &Config) -> bool {
+    let chain = config.peer_tls.cert_file.as_deref().map(certificates_in).unwrap_or_default();
+    let is_built_in = |peer: &CertificateInfo| peer.role().is_some() && peer.is_tied_to_member();
+    chain.first().is_some_and(is_built_in) && !adds_itself(config)
+}
+
+fn adds_itself(config: &Config) -> bool {
+    config.cluster.auto_rejoin || config.statefulset.is_on()
+}
+
+fn returner(config: &Config) -> Returner {
+    let history = Inquiry::new(config, None).ok().and_then(|Inquiry { facts, .. }| {
+        let remembered = facts.member_file.ok().flatten().and_then(|file| file.history);
+        remembered.or_else(|| facts.contents.data()?.lineage.history.id())
+    });
+    Returner { history, is_automatic: adds_itself(config) }
+}
+
+/// Sends the steps of one repair.
+#[derive(Clone, Copy)]
+struct Requester<'a> {
+    dialer: Dialer<'a>,
+    returner: Returner,
+    on_wait: fn(&str),
+}
+
 /// Carries out a repair while the member is stopped, after which it starts with `config`. After an
 /// interruption, [`diagnose`] finds what is left to do. Returns lines for the operator.
 /// `on_wait` gets each new reason for which the cluster puts a change off.
@@ -110,21 +147,22 @@ pub async fn repair(
     on_wait: fn(&str),
 ) -> Result<Vec<String>, RejoinError> {
     let dialer = Dialer::for_member(config, credentials);
+    let requester = Requester { dialer, returner: returner(config), on_wait };
     let promotion = |id| format!("Member {id} will be promoted to a voter once it has caught up.");
     match repair {
         Repair::Nothing | Repair::Expected { .. } | Repair::Unchecked(_) => Ok(Vec::new()),
         Repair::Move { contact, id, peer_urls } => {
             let line = format!("Member {id} now has the peer URLs {}.", peer_urls.join(","));
-            change(&contact, dialer, on_wait, Step::Update { id: id.0, peer_urls }).await?;
+            change(&contact, requester, Step::Update { id: id.0, peer_urls }).await?;
             Ok(vec![line])
         }
         Repair::Promote { contact, id } => {
-            change(&contact, dialer, on_wait, Step::PromoteLater { id: id.0 }).await?;
+            change(&contact, requester, Step::PromoteLater { id: id.0 }).await?;
             Ok(vec![promotion(id)])
         }
         Repair::Rejoin { contact, cause, entry } => {
             // The store stays where it is until the cluster has agreed.
-            let (id, is_promoted) = enter(config, &contact, dialer, on_wait, entry).await?;
+            let (id, is_promoted) = enter(config, &contact, requester, entry).await?;
             let mut lines = vec![format!("The cluster expects this machine as member {id}.")];
             let kept = set_aside(config)?.filter(|_| cause != Cause::NoStore);
             lines.extend(kept.map(|kept| {
@@ -144,8 +182,7 @@ pub async fn repair(
 async fn enter(
     config: &Config,
     contact: &Contact,
-    dialer: Dialer<'_>,
-    on_wait: fn(&str),
+    requester: Requester<'_>,
     entry: Entry,
 ) -> Result<(MemberId, bool), RejoinError> {
     let urls = config.member.initial_advertise_peer_urls.iter();
@@ -155,30 +192,31 @@ async fn enter(
         Entry::Listed { id, is_learner: true } => id,
         Entry::ReplaceVoter(old) => {
             let replace = Step::Replace { id: old.0, peer_urls };
-            return Ok((change(contact, dialer, on_wait, replace).await?, true));
+            return Ok((change(contact, requester, replace).await?, true));
         }
         Entry::ReplaceLearner(old) | Entry::Standby(Some(old)) => {
-            change(contact, dialer, on_wait, Step::Remove { id: old.0 }).await?;
-            change(contact, dialer, on_wait, Step::AddLearner { peer_urls }).await?
+            change(contact, requester, Step::Remove { id: old.0 }).await?;
+            change(contact, requester, Step::AddLearner { peer_urls }).await?
         }
         Entry::Add | Entry::Standby(None) => {
-            change(contact, dialer, on_wait, Step::AddLearner { peer_urls }).await?
+            change(contact, requester, Step::AddLearner { peer_urls }).await?
         }
     };
     if config.cluster.standby {
         return Ok((learner, false));
     }
-    Ok((change(contact, dialer, on_wait, Step::PromoteLater { id: learner.0 }).await?, true))
+    Ok((change(contact, requester, Step::PromoteLater { id: learner.0 }).await?, true))
 }
 
 /// Has the cluster take one step, and returns the member that it concerns.
 async fn change(
     contact: &Contact,
-    dialer: Dialer<'_>,
-    on_wait: fn(&str),
+    requester: Requester<'_>,
     step: Step,
 ) -> Result<MemberId, RejoinError> {
-    let request = RepairRequest { cluster: contact.cluster, history: contact.history, step };
+    let Requester { dialer, returner, on_wait } = requester;
+    let Contact { cluster, history, .. } = *contact;
+    let request = RepairRequest { cluster, history, step, returner };
     let deadline = Instant::now() + CHANGE_TIMEOUT;
     let mut last_reason = String::new();
     loop {

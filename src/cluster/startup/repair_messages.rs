@@ -17,6 +17,26 @@ pub struct RepairRequest {
     pub cluster: u64,
     pub history: Option<HistoryId>,
     pub step: Step,
+    #[serde(default)]
+    pub returner: Returner,
+}
+
+/// What a machine says of itself, in case its name is not in the member list.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Returner {
+    /// The history in which it was a member last.
+    pub history: Option<HistoryId>,
+    /// Whether an administrator has set it up to add itself, as with `--auto-rejoin`.
+    pub is_automatic: bool,
+}
+
+impl Returner {
+    /// Whether it may add itself to a cluster with this history. A recovery begins a new history,
+    /// and wants the former members back. Within one history, only an administrator removes them.
+    pub fn may_add_itself(self, history: Option<HistoryId>) -> bool {
+        let is_left_behind = self.history.is_some() && self.history != history;
+        self.is_automatic || is_left_behind
+    }
 }
 
 /// A membership change. The member that it updates, replaces or removes must not respond.

@@ -11,6 +11,7 @@ use tonic::service::Routes;
 use super::MAX_REQUEST_BYTES;
 use super::certificates;
 use super::members::Cluster;
+use super::own_member::Roster;
 use super::records::Membership;
 use super::service::Service;
 use super::sign::CsrSigner;
@@ -106,7 +107,9 @@ impl Issuer {
         let urls = bound.iter().flat_map(Bound::urls).collect();
         let cluster = Cluster::of(&options.layout, options.endpoints.clone());
         let serving = serving(credentials.clone(), metrics, supervisor);
-        let service = Service::new(signer.clone(), cluster.clone(), credentials.clone(), audit);
+        let roster = Roster::watch(signer.layout.clone(), cluster.clone(), supervisor);
+        let service =
+            Service::new(signer.clone(), cluster.clone(), roster, credentials.clone(), audit);
         let service = Arc::new(service);
         let departure = DepartureServer::from_arc(Arc::clone(&service))
             .max_decoding_message_size(MAX_REQUEST_BYTES);

@@ -14,11 +14,13 @@ use super::admission::check_release;
 use super::audit::AuditedCall;
 use super::failed_attempts::Attempts;
 use super::members::{Cluster, NotYet, public};
+use super::own_member::Roster;
 use super::policy::check_master_key;
 use super::records::{Membership, Role};
 use super::sign::{CsrSigner, Refusal};
 use super::{
-    AllIssuers, IssuerError, OtherIssuers, admin_text, dismiss, dismissal_text, leave_text,
+    AllIssuers, Holdings, IssuerError, OtherIssuers, admin_text, dismiss, dismissal_text,
+    leave_text, removal,
 };
 use crate::certs::CertificateInfo;
 use etcd_audit::AuditLog;
@@ -44,9 +46,13 @@ const MAX_PEER_URLS: usize = 16;
 /// How long a call waits for one exchange with the other issuers.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 
+const REMOVED: &str = "the certificate belongs to a machine whose member is not in the cluster; \
+    `etcd rejoin` on that machine says how it becomes a member again";
+
 pub(super) struct Service {
     signer: CsrSigner,
     cluster: Cluster,
+    roster: Roster,
     /// The issuer's TLS credentials, reloaded when a client is sent a new trust bundle.
     credentials: Credentials,
     audit: Option<AuditLog>,
@@ -62,12 +68,14 @@ impl Service {
     pub(super) fn new(
         signer: CsrSigner,
         cluster: Cluster,
+        roster: Roster,
         credentials: Credentials,
         audit: Option<AuditLog>,
     ) -> Self {
         Self {
             signer,
             cluster,
+            roster,
             credentials,
             audit,
             attempts: Attempts::default(),
@@ -77,8 +85,37 @@ impl Service {
         }
     }
 
-    /// Admits a call to the certificate issuer, unless its IP is rate-limited or too many are open.
+    /// Like [`Self::permit`], for the calls that only the issuer of a present member serves.
     fn admit(&self, from: &Caller) -> Result<SemaphorePermit<'_>, Status> {
+        let permit = self.permit(from)?;
+        self.check_own_member(from).map(|()| permit)
+    }
+
+    fn check_own_member(&self, from: &Caller) -> Result<(), Status> {
+        let removed =
+            removal(&self.signer.layout).map_err(|error| self.refuse(from, error.into()))?;
+        // This code makes the caller try its next issuer.
+        removed.map_or(Ok(()), |removed| Err(Status::unavailable(removed.to_string())))
+    }
+
+    /// Refuses the machine of a member that was removed. The holder of `info` is authenticated.
+    async fn check_not_removed(&self, from: &Caller, info: CertificateInfo) -> Result<(), Status> {
+        let members = self.roster.current().await.map_err(|error| self.fail(from, error))?;
+        self.check_own_member(from)?;
+        if members.is_empty() {
+            return Ok(());
+        }
+        let check = move |signer: &CsrSigner, _: &str| {
+            if Holdings::read(&signer.open()?)?.is_of_removed(&info, &members) {
+                return Err(Refusal::Expired(REMOVED.to_owned()));
+            }
+            Ok(())
+        };
+        self.with_signer(from, check).await
+    }
+
+    /// Admits a call to the certificate issuer, unless its IP is rate-limited or too many are open.
+    fn permit(&self, from: &Caller) -> Result<SemaphorePermit<'_>, Status> {
         if !self.attempts.may_try(from.ip, Instant::now()) {
             return Err(Status::resource_exhausted("too many failed attempts; wait a minute"));
         }
@@ -255,7 +292,14 @@ impl Service {
         let from = Caller::of(&request);
         let permit = self.admit(&from)?;
         let request = request.into_inner();
-        let is_client = CertificateInfo::parse(&request.certificate).is_ok_and(|info| !info.serves);
+        let presented = CertificateInfo::parse(&request.certificate).ok();
+        let is_client = presented.as_ref().is_some_and(|info| !info.serves);
+        if presented.is_some_and(|info| info.belongs_to_member()) {
+            // Only a genuine holder makes the issuer call the cluster.
+            let proof = request.clone();
+            let info = self.with_signer(&from, move |signer, _| signer.renewing(&proof)).await?;
+            self.check_not_removed(&from, info).await?;
+        }
         let signed = self.with_signer(&from, move |signer, remote| signer.renew(&request, remote));
         let mut response = signed.await?;
         drop(permit);
@@ -300,6 +344,7 @@ impl Service {
                 dismissal_text(der, csr, &signed)
             })
             .await?;
+        self.check_not_removed(&from, peer.clone()).await?;
         let name = dismissed.name.clone();
         let own = self.with_signer(&from, |signer, _| Ok(signer.open()?.machine_name()?)).await?;
         // This code makes the caller try its next issuer.
@@ -353,7 +398,8 @@ impl Service {
         let from = Caller::of(&request);
         let _permit = self.admit(&from)?;
         let request = request.into_inner();
-        self.member(&from, request.clone(), admin_text).await?;
+        let peer = self.member(&from, request.clone(), admin_text).await?;
+        self.check_not_removed(&from, peer).await?;
         self.with_signer(&from, move |signer, remote| signer.administer(&request, remote)).await
     }
 }
@@ -410,9 +456,20 @@ impl Issuer for Service {
 
     async fn sync(&self, request: Request<SyncRequest>) -> Result<Response<SyncAnswer>, Status> {
         let from = Caller::of(&request);
-        let _permit = self.admit(&from)?;
+        let _permit = self.permit(&from)?;
         let request = request.into_inner();
-        self.with_signer(&from, move |signer, _| signer.sync(&request)).await.map(Response::new)
+        // Issuers call every few seconds, and must not wait for a cluster that is down.
+        let last = self.roster.last();
+        let names = last.iter().map(|member| member.name.as_str());
+        let may_have_left = !last.is_empty()
+            && CertificateInfo::parse(&request.certificate).is_ok_and(|info| info.has_left(names));
+        let members = if may_have_left {
+            self.roster.current().await.map_err(|error| self.fail(&from, error))?
+        } else {
+            Vec::new()
+        };
+        let sync = move |signer: &CsrSigner, _: &str| signer.sync(&request, &members);
+        self.with_signer(&from, sync).await.map(Response::new)
     }
 
     async fn follow(

@@ -195,7 +195,7 @@ pub(crate) fn sign(args: &Args, context: &Context) -> Result<Report, CommandErro
     let text = read_pem(&csr)?
         .ok_or_else(|| CommandError::Failed(format!("{} does not exist", csr.display())))?;
     let request = Request::read(&csr.display().to_string(), &text)?;
-    let pki = Pki::open(context::layout(args)?, context.now)?;
+    let pki = context::open_to_sign(context::layout(args)?, context)?;
     copied_ca::refuse(pki.layout())?;
     let out = match args.get(&OUT_FILE) {
         Some(out) => context::absolute(out)?,

@@ -76,7 +76,7 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
             return Err(CommandError::Usage(format!("--bundle must be pem, not {other:?}")));
         }
     };
-    let mut pki = Pki::open(context::layout(args)?, context.now)?;
+    let mut pki = context::open_to_sign(context::layout(args)?, context)?;
     copied_ca::refuse(pki.layout())?;
     pki.set_key_type(args.key_type()?);
     let leaf = leaf(&pki, purpose, name, args)?;

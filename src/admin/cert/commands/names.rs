@@ -38,6 +38,9 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         }
     };
     let layout = context::layout(args)?;
+    if is_present.is_some() {
+        context::refuse_removed(&layout)?;
+    }
     let open = || Pki::open(layout.clone(), context.now);
     let mut issuers = context::sync_issuers(&layout)?;
     if is_present == Some(false) {

@@ -102,8 +102,11 @@ fn renew(layout: &Layout, args: &Args, context: &Context) -> Result<Report, Comm
     if !leaves.is_empty() {
         gitignore::cover_pki(layout);
     }
+    let removal = context::removal(layout)?;
     let pki = Pki::open(layout.clone(), context.now);
-    let can_sign = layout.has_ca() && !pki.as_ref().is_err_and(CertError::is_out_of_service);
+    let can_sign = layout.has_ca()
+        && removal.is_none()
+        && !pki.as_ref().is_err_and(CertError::is_out_of_service);
     if !can_sign && let Some(mut known) = IssuerAddress::read(&layout.issuer())? {
         drop(pki);
         if args.is_given(&ISSUER.spec) {
@@ -119,6 +122,9 @@ fn renew(layout: &Layout, args: &Args, context: &Context) -> Result<Report, Comm
             )));
         }
         return by_issuer(layout, known, leaves, args, context);
+    }
+    if let Some(removed) = removal {
+        return Err(CommandError::Failed(removed.to_string()));
     }
     if args.is_given(&ISSUER.spec) {
         return Err(CommandError::Usage(

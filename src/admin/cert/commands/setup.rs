@@ -14,7 +14,7 @@ use etcd_config::Config;
 use etcd_installation::starts_server;
 use etcd_pki::certs::Lifetimes;
 use etcd_pki::certs::{CertError, Layout, Pki, Side, separate_cas};
-use etcd_pki::issuer::Addresses;
+use etcd_pki::issuer::{Addresses, removal};
 use etcd_storage::datadir::may_hold_data;
 use etcd_storage::datadir::passed_crl_file;
 
@@ -87,6 +87,10 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
                 report.warn(error.message());
             }
             merge_revocations(&pki, Some(&config))?;
+            if let Some(removed) = removal(pki.layout())? {
+                report.warn(removed.to_string());
+                return Ok(report);
+            }
             let mut steps = renew::renew_expired(&pki, &mut report);
             steps.extend(init::mark_as_member(&pki, &config)?);
             if !steps.is_empty() {

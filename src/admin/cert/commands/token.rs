@@ -119,7 +119,7 @@ fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
     {
         return Err(CommandError::Usage(format!("--{} works only with --role member", flag.name)));
     }
-    let pki = Pki::open(context::layout(args)?, context.now)?;
+    let pki = context::open_to_sign(context::layout(args)?, context)?;
     let own = Addresses::read(pki.layout())?.or_else(|| configured(pki.layout(), context));
     let issuers = match args.list(&ISSUER) {
         given if given.is_empty() => context::issuers(given, own_url(own.as_ref(), role)?)?,

@@ -253,6 +253,7 @@ impl Departure<'_> {
     ) -> Result<Report, CommandError> {
         let layout = &self.machine.layout;
         let name = self.name;
+        context::refuse_removed(layout)?;
         let mut members = self.members_without(None)?;
         let leaving = members.iter().find(|member| member.name == name).cloned();
         let id = leaving.as_ref().map(|member| member.id);

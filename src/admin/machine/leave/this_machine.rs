@@ -152,6 +152,10 @@ fn check_records_can_be_fetched(
     if !layout.has_ca() || Pki::open(layout.clone(), unix_time()).is_err() {
         return Ok(());
     }
+    // The issuer of a removed member serves no polls, and the others have stopped calling it.
+    if context::removal(layout)?.is_some() {
+        return Ok(());
+    }
     let updater = TrustUpdater::anonymous(layout);
     let poll = context::block_on(updater.poll(others, 0))??;
     let announced =

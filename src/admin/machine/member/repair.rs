@@ -8,6 +8,7 @@ use crate::cert::context;
 use crate::error::CommandError;
 use crate::flags::NOW;
 use crate::machine::join::{FORCE, TIMEOUT};
+use crate::machine::joined::how_to_rejoin;
 use crate::machine::settings::{INITIAL_CLUSTER, INITIAL_STATE};
 use crate::machine::systemctl;
 use crate::machine::voters::member_file;
@@ -16,10 +17,10 @@ use etcd_base::types::url::Url;
 use etcd_cluster::startup::{self, RejoinError};
 use etcd_command::guard::{Harm, Plan};
 use etcd_config::Config;
-use etcd_installation::Advice;
+use etcd_installation::{Advice, ClientTask};
 use etcd_lifecycle::{Cause, ListedMember, MemberFileError, Obstacle, Repair};
 use etcd_pki::certs::remove_file;
-use etcd_pki::issuer;
+use etcd_pki::issuer::{self, Token};
 use etcd_storage::StorageError;
 use etcd_storage::datadir::{StoppedMember, inspect};
 
@@ -34,6 +35,7 @@ impl Member<'_> {
         if plan.changes.is_empty() {
             let wanted = self.wanted()?;
             let found = self.diagnose(&wanted)?;
+            self.token_to_add(&wanted, &found)?;
             plan = self.plan_of(&wanted, &found)?;
             repair = Some(found);
         } else {
@@ -76,6 +78,27 @@ impl Member<'_> {
         Ok(plan)
     }
 
+    /// The token with which the issuer must add this machine, if it may not add itself.
+    fn token_to_add(
+        &self,
+        wanted: &Config,
+        repair: &Repair,
+    ) -> Result<Option<Token>, CommandError> {
+        if !startup::needs_administrator(wanted, repair) {
+            return Ok(None);
+        }
+        let name = &wanted.member.name;
+        let refusal = || {
+            CommandError::NeedsToken(format!(
+                "{name:?} is not in the cluster, and only an administrator can add it again. Run \
+                 `{}` on a member, and repeat this command. Alternatively, {}",
+                ClientTask::add_again(wanted).command(&[]),
+                how_to_rejoin(name, &self.machine.layout)
+            ))
+        };
+        self.token.clone().map(Some).ok_or_else(refusal)
+    }
+
     /// Passes the guard. The cluster may change while a prompt waits, so that is checked again.
     fn confirm(&self, wanted: &Config, repair: &Repair) -> Result<(), CommandError> {
         let plan = self.plan_of(wanted, repair)?;
@@ -98,7 +121,8 @@ impl Member<'_> {
         let wanted = self.wanted()?;
         let is_managed = self.machine.is_managed();
         let credentials = startup::peer_credentials(&wanted)?;
-        let repair = self.diagnose(&wanted)?;
+        let mut repair = self.diagnose(&wanted)?;
+        let token_to_add = self.token_to_add(&wanted, &repair)?;
         self.confirm(&wanted, &repair).inspect_err(|_| {
             if !self.steps.is_empty() {
                 eprintln!("the new certificates stay in {}", self.machine.layout.dir().display());
@@ -107,6 +131,11 @@ impl Member<'_> {
         self.lines.push(repair.to_string());
         if !is_managed && matches!(repair, Repair::Rejoin { .. }) {
             check_stopped(&wanted)?;
+        }
+        if let Some(token) = token_to_add {
+            self.register(&token)?;
+            self.has_changed_membership = true;
+            repair = self.diagnose(&wanted)?;
         }
         let was_alone = ends_own_cluster(&wanted, &repair)?;
         let mut former = None;
@@ -149,7 +178,7 @@ impl Member<'_> {
         {
             remove_file(file)?;
         }
-        self.has_changed_membership = repair.is_needed();
+        self.has_changed_membership |= repair.is_needed();
         let repaired =
             context::block_on(startup::repair(&wanted, credentials.as_ref(), repair, report_wait))?;
         if repaired.is_err() && was_active {

@@ -24,6 +24,7 @@ pub use self::role::{
 };
 use super::clock::rfc3339;
 use super::hosts::{SERVER_URI, name_matches};
+use super::url::Url;
 
 /// The header by which a gateway or proxy says that its certificate is not that of the caller. The
 /// Go etcd obeys it too.
@@ -135,6 +136,11 @@ impl CertificateInfo {
         }
         let wanted = wanted.trim_end_matches('.');
         self.hosts.iter().any(|host| name_matches(host, wanted))
+    }
+
+    /// Whether the certificate is valid for the host of one of these URLs.
+    pub fn is_for_any(&self, urls: &[String]) -> bool {
+        urls.iter().any(|url| Url::parse(url).is_ok_and(|url| self.is_for(url.host())))
     }
 
     /// Why the certificate is not valid at `now`, Unix seconds; `None` when it is.

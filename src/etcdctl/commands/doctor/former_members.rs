@@ -82,8 +82,8 @@ pub(super) fn check(holdings: Result<Holdings, String>, facts: &Facts, report: &
             continue;
         }
         let summary = format!("{member} is no longer a member, but still has valid certificates.");
-        let text = "To make that machine a member again, for example after a recovery, run this \
-             on that machine:";
+        let text = "To make that machine a member again, run this there. Except after a recovery, \
+             the command first tells you how to add the member:";
         let on_record = if has_name(&held, member) { member } else { name };
         let leave = Advice::Leave { member: on_record.to_owned() };
         report.add(
@@ -205,8 +205,8 @@ fn has_host(held: &[&CertificateInfo], url: &Url) -> bool {
 
 /// A member has no name until it starts, so after `etcd rejoin` only its address identifies it.
 fn unstarted_at<'a>(members: &'a [Member], held: &[&CertificateInfo]) -> Option<&'a Member> {
-    let is_there = |url: &String| Url::parse(url).is_ok_and(|url| has_host(held, &url));
-    members.iter().find(|member| member.name.is_empty() && member.peer_ur_ls.iter().any(is_there))
+    let is_there = |member: &Member| held.iter().any(|info| info.is_for_any(&member.peer_ur_ls));
+    members.iter().find(|member| member.name.is_empty() && is_there(member))
 }
 
 /// The hosts by which an operator recognises the machine.

@@ -141,8 +141,12 @@ impl Survey {
     }
 
     pub(super) fn client_advice(&self, task: ClientTask) -> Advice {
-        let is_removed = |id| task == ClientTask::RemoveMember { id };
-        let voters = self.voters().filter(|voter| !is_removed(voter.id));
+        let is_removed = |voter: &Member| match &task {
+            ClientTask::RemoveMember { id } => voter.id == *id,
+            ClientTask::AddMember { peer_urls, .. } => voter.peer_ur_ls == *peer_urls,
+            _ => false,
+        };
+        let voters = self.voters().filter(|voter| !is_removed(voter));
         let serving: Vec<_> =
             voters.filter_map(|it| self.probe_of(it.id)).filter(|it| it.has_leader).collect();
         let mut given = self.probes.iter().filter(|probe| probe.is_given);

@@ -209,10 +209,16 @@ pub(super) fn replace(survey: &Survey, finding: Finding, name: &str, id: u64) ->
         return finding.remedy(format!("Give {name} an empty volume:"), pods.replace(name));
     }
     // A member that keeps running has not marked its store, so only its removal shows the fault.
-    let finding =
+    let mut finding =
         survey.advise_client(finding, &format!("Remove {name}:"), ClientTask::RemoveMember { id });
     if survey.has_go_members() {
         return finding.advice("Then add the member again, with an empty data directory.");
+    }
+    let member = survey.members.iter().find(|member| member.id == id);
+    if let Some(member) = member.filter(|_| survey.here().pki_dir().is_some()) {
+        let name = member.name.clone();
+        let task = ClientTask::AddMember { name, peer_urls: member.peer_ur_ls.clone() };
+        finding = survey.advise_client(finding, "Add the member again:", task);
     }
     let on =
         survey.probe_of(id).map_or_else(|| survey.elsewhere(), |it| survey.installation_at(it));

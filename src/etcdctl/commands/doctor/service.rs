@@ -22,7 +22,7 @@ use etcd_base::types::phrase::Phrase;
 use etcd_base::types::url::Url;
 use etcd_cluster::startup::{self, Inquiry, RejoinError, peer_credentials};
 use etcd_config::{Config, Loaded};
-use etcd_installation::{Advice, CertTask, Installation};
+use etcd_installation::{Advice, CertTask, ClientTask, Installation};
 use etcd_lifecycle::{Cause, Contents, MemberFileError, Obstacle, Refusal, Repair, Standing, Step};
 use etcd_pki::certs::{Layout, Purpose};
 use etcd_proto::etcdserverpb::Member;
@@ -122,6 +122,8 @@ pub(super) enum Membership {
     Repairable {
         plan: String,
         cause: Option<Cause>,
+        /// What an administrator must do first, if one has removed the member.
+        admission: Option<ClientTask>,
     },
     /// An error that says itself what to do, and the command among that.
     Broken(String, Option<Advice>),
@@ -380,7 +382,9 @@ async fn membership(config: &Config) -> Membership {
             Ok(repair) if repair.is_needed() => {
                 let cause =
                     if let Repair::Rejoin { cause, .. } = repair { Some(cause) } else { None };
-                return Membership::Repairable { plan: repair.to_string(), cause };
+                let admission = startup::needs_administrator(config, &repair)
+                    .then(|| ClientTask::add_again(config));
+                return Membership::Repairable { plan: repair.to_string(), cause, admission };
             }
             Ok(repair) if !repair.is_checked() => return Membership::Unchecked(repair.to_string()),
             // A machine without a store and without others may bootstrap a cluster.

@@ -330,7 +330,17 @@ fn advise(
                  before. The service does not know its data, and would bootstrap an empty cluster.",
             )
             .advise("To bootstrap a new cluster on this machine:", &Advice::Start, on),
-        (Membership::Repairable { plan, cause }, _) => {
+        (Membership::Repairable { admission: Some(task), .. }, _) => {
+            let add = Advice::Client { task: task.clone(), flags: Vec::new() };
+            finding
+                .evidence(["this member was removed from the cluster, so this machine no longer \
+                    administers the cluster or issues certificates"
+                    .to_owned()])
+                .advise("To make this machine a member again, run this on a member:", &add, on)
+                .advise("Then, on this machine:", &Advice::Rejoin, on)
+                .advise("If this machine is retired:", &Advice::KeepOff, on)
+        }
+        (Membership::Repairable { plan, cause, .. }, _) => {
             let finding = finding.evidence([format!("if you run `etcd rejoin`: {plan}")]);
             if *cause == Some(Cause::OtherHistory) {
                 let text = "Only if the other members were started without data by \

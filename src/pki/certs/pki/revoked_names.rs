@@ -69,6 +69,11 @@ impl Layout {
         self.ca_dir().join("machine.json")
     }
 
+    /// What the issuer has last seen of this machine's member.
+    pub(crate) fn own_member(&self) -> PathBuf {
+        self.ca_dir().join("own-member.json")
+    }
+
     fn retired(&self) -> PathBuf {
         self.ca_dir().join("retired")
     }
@@ -194,6 +199,7 @@ impl Pki {
 
     /// Lets this machine issue again, although `earlier` revocations may have retired its issuer.
     pub(super) fn reinstate(&self, earlier: &[RevokedName]) -> Result<(), CertError> {
+        remove_file(&self.layout.own_member())?;
         let own = self.own_issuer_mark()?;
         let mut missed = self.unknown_names(earlier)?;
         missed.retain(|name| Some(&name.mark) == own.as_ref());

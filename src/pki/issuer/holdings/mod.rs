@@ -302,6 +302,39 @@ impl Holdings {
         all.filter(|(_, holder)| self.dependent(holder, members).is_none()).collect()
     }
 
+    /// Whether `info` is a certificate of the member or of the issuer on a machine that was removed.
+    /// `members` is the present list, which is empty if no quorum has confirmed it.
+    pub(super) fn is_of_removed(&self, info: &CertificateInfo, members: &[Member]) -> bool {
+        let was_member_with = |peer: &CertificateInfo| {
+            let holder = Holder::of(peer);
+            let is_later_machine = MachineId::of(info) > MachineId::of(peer);
+            holder.holds(info)
+                && !is_later_machine
+                && self.dependent(&holder, members).is_none()
+                && !self.is_joining(&holder, members)
+        };
+        !members.is_empty()
+            && info.belongs_to_member()
+            && self.reported.values().any(was_member_with)
+    }
+
+    /// Whether an administrator has added the machine, or has given it a token that can add it.
+    fn is_joining(&self, holder: &Holder, members: &[Member]) -> bool {
+        let is_its_entry = |member: &Member| {
+            member.name.is_empty()
+                && self
+                    .peers()
+                    .any(|peer| holder.holds(peer) && peer.is_for_any(&member.peer_ur_ls))
+        };
+        let can_add_it = |token: &Record| {
+            holder.has_used(token)
+                && token.member.is_none()
+                && !token.revoked
+                && token.expires.cast_signed() > self.now
+        };
+        members.iter().any(is_its_entry) || self.tokens.iter().any(can_add_it)
+    }
+
     /// What shows that a machine has had CA keys.
     pub fn evidence_of_ca_keys(&self, holder: &Holder) -> Option<&'static str> {
         let peers = || self.peers().filter(|peer| holder.holds(peer));
@@ -338,6 +371,55 @@ mod tests {
             serves: purpose != Purpose::Client,
             connects: purpose != Purpose::Server,
             ..CertificateInfo::default()
+        }
+    }
+
+    #[test]
+    fn only_the_own_certificates_of_a_machine_that_is_known_to_be_out_are_of_a_removed_one() {
+        let of_machine = |name: &str, mark: String, machine, purpose| {
+            certificate(name, vec![mark, MachineId(machine).mark(), "host3".to_owned()], purpose)
+        };
+        let db3 = member_mark("db3");
+        let peer = of_machine("db3", db3.clone(), 7, Purpose::Peer);
+        let mut all = Holdings { issued: vec![peer.clone()], now: 10, ..Holdings::default() };
+        all.reported.insert(3, peer.clone());
+        let member = |name: &str, host: &str| Member {
+            name: name.to_owned(),
+            peer_ur_ls: vec![format!("https://{host}:2380")],
+            ..Member::default()
+        };
+        let others = [member("db1", "host1"), member("", "host4")];
+        for (info, is_of_removed) in [
+            (peer.clone(), true),
+            (of_machine("db3", db3.clone(), 7, Purpose::Server), true),
+            (of_machine("admin", db3.clone(), 7, Purpose::Client), true),
+            (of_machine(ISSUER_NAME, issuer_mark(&db3), 7, Purpose::Server), true),
+            (of_machine("shop", db3.clone(), 7, Purpose::Client), false),
+            (of_machine("db3", db3.clone(), 8, Purpose::Peer), false),
+            (of_machine("db4", member_mark("db4"), 7, Purpose::Peer), false),
+        ] {
+            assert_eq!(all.is_of_removed(&info, &others), is_of_removed, "{info:?}");
+        }
+        for members in [&[][..], &[member("db3", "host9")], &[member("", "host3")]] {
+            assert!(!all.is_of_removed(&peer, members), "{members:?}");
+        }
+        let redeemed = Record {
+            name: "db3".to_owned(),
+            keys: vec!["key".to_owned()],
+            expires: 11,
+            member: None,
+            ..crate::issuer::fuzz::some_record(Role::Member)
+        };
+        let used = Some((3, crate::issuer::records::Membership::Voter));
+        for (token, is_of_removed) in [
+            (redeemed.clone(), false),
+            (Record { member: used, ..redeemed.clone() }, true),
+            (Record { revoked: true, ..redeemed.clone() }, true),
+            (Record { expires: 10, ..redeemed.clone() }, true),
+            (Record { keys: Vec::new(), ..redeemed }, true),
+        ] {
+            all.tokens = vec![token];
+            assert_eq!(all.is_of_removed(&peer, &others), is_of_removed, "{:?}", all.tokens);
         }
     }
 

@@ -292,6 +292,11 @@ impl CsrSigner {
         Ok(RenewAnswer { certificate, client_urls: Vec::new() })
     }
 
+    /// Authenticates a request for a renewal, and returns the certificate to be renewed.
+    pub(super) fn renewing(&self, request: &RenewRequest) -> Result<CertificateInfo, Refusal> {
+        Ok(authenticate(&self.open()?, request, renewal_text)?.0)
+    }
+
     /// Authenticates a member, and returns its peer certificate.
     pub(super) fn member(
         &self,

@@ -15,7 +15,7 @@ use super::client::{IssuerError, classify, connect};
 use super::members::Cluster;
 use super::revocation::revoke_names;
 use super::sign::{CsrSigner, Refusal, revocations};
-use super::{ISSUER_NAME, sync_text};
+use super::{Holdings, ISSUER_NAME, removal, sync_text};
 use crate::certs::{
     self, CertError, CertificateInfo, IssuedRecord, Layout, Pki, Purpose, RevocationList,
     RevokedName, Side,
@@ -26,6 +26,7 @@ use etcd_base::types::url::Url;
 use etcd_base::types::version::too_old;
 use etcd_net::transport::{Pin, signed_by};
 use etcd_proto::enrol::{self, SyncAnswer, SyncRequest, SyncState};
+use etcd_proto::etcdserverpb::Member;
 
 pub(super) const SYNC_INTERVAL: Duration = Duration::from_secs(5);
 /// An issuer on a member's machine is forgotten after it has been unreachable for this long. It
@@ -177,7 +178,12 @@ fn merge(pki: &Pki, response: SyncAnswer) -> Result<(), CertError> {
 
 impl CsrSigner {
     /// Serves another issuer, which proves to be one by a certificate for [`ISSUER_NAME`].
-    pub(super) fn sync(&self, request: &SyncRequest) -> Result<SyncAnswer, Refusal> {
+    /// It takes nothing from a machine that has left the present `members`, if those are given.
+    pub(super) fn sync(
+        &self,
+        request: &SyncRequest,
+        members: &[Member],
+    ) -> Result<SyncAnswer, Refusal> {
         let pki = self.open()?;
         let info = CertificateInfo::from_der("the certificate", &request.certificate)
             .map_err(|error| Refusal::Request(error.to_string()))?;
@@ -204,8 +210,9 @@ impl CsrSigner {
         if state.revoked_names_digest == 0 {
             return Err(Refusal::Request(too_old("the calling issuer")));
         }
-        // A revoked caller changes nothing here, but learns that it was revoked.
-        if pki.is_revoked(&info)? {
+        let is_removed = !members.is_empty() && Holdings::read(&pki)?.is_of_removed(&info, members);
+        // Such a caller changes nothing here, but learns if it was revoked.
+        if is_removed || pki.is_revoked(&info)? {
             return Ok(revoked_state(&pki, &state)?);
         }
         revoke_names(&pki, &parse_names(state.revoked_names.clone()))?;
@@ -239,7 +246,8 @@ impl CsrSigner {
             generation: pki.trusted()?.generation,
             client_authority: pki.ca_certificates(Side::Client)?,
             server_names: pki.server_names()?.to_message(),
-            has_retired: self.layout.check_not_retired().is_err(),
+            has_retired: self.layout.check_not_retired().is_err()
+                || removal(&self.layout)?.is_some(),
             ..revoked_state(&pki, &state)?
         })
     }
@@ -283,8 +291,14 @@ impl Syncer {
         let caller = Caller { layout, advertise, revoked: &Revoked::default() };
         let results = join_all(others.iter().map(|url| caller.exchange(url))).await;
         let mut found = Vec::new();
+        let mut retired = Vec::new();
         for (url, result) in others.into_iter().zip(results) {
             match result {
+                // Its last records have arrived. It announces itself again if it returns.
+                Ok(exchanged) if exchanged.has_retired => {
+                    self.down.remove(&url);
+                    retired.push(url);
+                }
                 Ok(exchanged) => {
                     self.heard_of.extend(exchanged.issuers);
                     self.down.remove(&url);
@@ -302,6 +316,7 @@ impl Syncer {
             tracing::info!(issuer = %url, "removed an unreachable issuer from the list of known issuers");
             self.down.remove(url);
         }
+        gone.extend(retired);
         gone.extend_from_slice(advertise);
         locked(layout, move |pki| OtherIssuers::update(pki, &found, &gone)).await
     }

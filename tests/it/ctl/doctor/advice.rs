@@ -27,7 +27,8 @@ fn every_kind_of_advice_has_a_scenario() {
         CreateToken StartIssuer RenewCertificates RenewApplications RotateCas MakeBackup
         EnableBackups StartArchive ReadBackupLog ReadPkiLog ScheduleRenewal
         TakeOver ShowTransition FinishTransition;
-        Compact Defragment DisarmAlarms EnableAuthentication RemoveMember ListMembers ShowLoad
+        Compact Defragment DisarmAlarms EnableAuthentication RemoveMember AddMember
+        ListMembers ShowLoad
         ShowSpace SaveSnapshot SaveBackup RunArchive ForgetBackup;
         Init InitCertificates InitAtAddress SetAddress Join JoinAnew JoinAsApplication Rejoin Leave
         CreateMemberToken CreateClientToken ListTokens Serve Issue Sign Renew RenewAtNewIssuer

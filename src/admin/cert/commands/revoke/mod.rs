@@ -58,6 +58,7 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
     };
     let machine = local_member::machine(args, context)?;
     let layout = machine.layout.clone();
+    context::refuse_removed(&layout)?;
     let open = || Pki::open(layout.clone(), context.now);
     // Settings that are not valid must not keep a stolen key in use.
     let config = local_member::config(&machine).ok().flatten();

@@ -243,7 +243,7 @@ impl World {
     fn call(&mut self, from: usize, to: usize, revoked: &Revoked) {
         let state = Caller { layout: &self.issuers[from].layout, advertise: &[], revoked }.state();
         let (request, _) = request(&self.open(from), state).unwrap();
-        let response = self.issuers[to].sync(&request).unwrap();
+        let response = self.issuers[to].sync(&request, &[]).unwrap();
         self.in_flight.push((from, response));
     }
 
@@ -442,7 +442,7 @@ fn an_issuer_that_does_not_exchange_revoked_names_is_too_old() {
     let (own, key) = world.issuers[1].layout.issuer_pair(Purpose::Server).load().unwrap();
     let signature = key.sign(&sync_text(&state)).unwrap().into();
     let request = SyncRequest { certificate: own.der.into(), signature, state: state.into() };
-    let Err(Refusal::Request(why)) = world.issuers[0].sync(&request) else {
+    let Err(Refusal::Request(why)) = world.issuers[0].sync(&request, &[]) else {
         panic!("the request was not refused");
     };
     assert_eq!(why, too_old("the calling issuer"));
