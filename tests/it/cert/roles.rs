@@ -1,17 +1,14 @@
 //! Which role a client's certificate gets, and that it keeps it.
 
 use std::fs;
-use std::process::Command;
 
 use etcd::certs::{CertificateInfo, CertificateRole, certificates_in};
 use serde_json::{Value, json};
 
 use crate::audit::line;
 use crate::cert::machines::assert_refused;
-use crate::cert::{CertDir, enrol, load};
-use crate::support::cluster::address;
+use crate::cert::{CertDir, enrol};
 use crate::support::command::CommandOutput;
-use crate::support::process::Process;
 use CertificateRole::{Administrator, Application, Monitor};
 
 impl CertDir {
@@ -25,7 +22,7 @@ impl CertDir {
         certificates_in(&self.home.path(file)).remove(0)
     }
 
-    fn role_of(&self, client: &str) -> CertificateRole {
+    pub(super) fn role_of(&self, client: &str) -> CertificateRole {
         self.leaf(&format!("pki/clients/{client}.crt")).role().unwrap()
     }
 }
@@ -203,31 +200,5 @@ fn a_token_gives_its_role_and_the_issuer_renews_it() {
         line(&certs.home.path("audit.log"), &json!({"method": "Renew", "old_role": role}));
         let listed = certs.run_line("token list").good().stdout;
         assert!(listed.contains(&format!(" client,{role} ")), "{listed}");
-    }
-}
-
-#[test]
-#[ignore = "needs the programs of an earlier release in ETCD_EARLIER_DIR"]
-fn an_issuer_that_awaits_its_upgrade_renews_every_role() {
-    let certs = CertDir::new();
-    let url = load::url(address::reserve());
-    certs.run(&["init", "--issuer", &url]).good();
-    let mut earlier = Command::new(std::env::var("ETCD_EARLIER_DIR").unwrap() + "/etcd");
-    earlier.env_clear().current_dir(certs.home.dir());
-    let mut issuer =
-        Process::start(earlier.args(["cert", "serve", "--pki-dir=pki", "--listen", &url]));
-    issuer.wait_line("the issuer", |line| line.contains("serving certificates").then_some(()));
-    let client = CertDir::new();
-    fs::create_dir(client.path("")).unwrap();
-    for file in ["ca.crt", "issuer.json"] {
-        fs::copy(certs.path(file), client.path(file)).unwrap();
-    }
-    let out = client.path("clients").display().to_string();
-    for role in CertificateRole::ALL {
-        let name = format!("one-{role}");
-        certs.run(&["issue", "client", &name, "--role", role.as_str(), "--out", &out]).good();
-        let renewed = client.run(&["renew", &name, "--force"]).good().stdout;
-        assert!(renewed.contains("renewed by the issuer"), "{renewed}");
-        assert_eq!(client.role_of(&name), role);
     }
 }

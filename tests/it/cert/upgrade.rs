@@ -1,10 +1,15 @@
 //! Roles in a cluster that also has a member of 1.0.2, whose programs are in `ETCD_EARLIER_DIR`.
 
+use std::fs;
 use std::process::Command;
+
+use etcd::certs::CertificateRole;
 
 use crate::cert::load::url;
 use crate::cert::machines::Machine;
 use crate::cert::service_users;
+use crate::cert::{CertDir, load};
+use crate::support::cluster::address;
 use crate::support::process::Process;
 use crate::support::wait::eventually;
 
@@ -46,4 +51,30 @@ fn both_releases_apply_the_requests_of_an_administrator_without_a_user() {
         second.as_admin("auth status").stdout.contains("Status: true").then_some(())
     });
     second.as_admin("put with-user 1").good();
+}
+
+#[test]
+#[ignore = "needs the programs of an earlier release in ETCD_EARLIER_DIR"]
+fn an_issuer_of_the_earlier_release_renews_every_role() {
+    let certs = CertDir::new();
+    let url = load::url(address::reserve());
+    certs.run(&["init", "--issuer", &url]).good();
+    let mut earlier = Command::new(std::env::var("ETCD_EARLIER_DIR").unwrap() + "/etcd");
+    earlier.env_clear().current_dir(certs.home.dir());
+    let mut issuer =
+        Process::start(earlier.args(["cert", "serve", "--pki-dir=pki", "--listen", &url]));
+    issuer.wait_line("the issuer", |line| line.contains("serving certificates").then_some(()));
+    let client = CertDir::new();
+    fs::create_dir(client.path("")).unwrap();
+    for file in ["ca.crt", "issuer.json"] {
+        fs::copy(certs.path(file), client.path(file)).unwrap();
+    }
+    let out = client.path("clients").display().to_string();
+    for role in CertificateRole::ALL {
+        let name = format!("one-{role}");
+        certs.run(&["issue", "client", &name, "--role", role.as_str(), "--out", &out]).good();
+        let renewed = client.run(&["renew", &name, "--force"]).good().stdout;
+        assert!(renewed.contains("renewed by the issuer"), "{renewed}");
+        assert_eq!(client.role_of(&name), role);
+    }
 }

@@ -89,7 +89,7 @@ pub(crate) fn request_admin(
         report.warn(format!("{} was not issued: {error}", path.display()));
         return Ok(None);
     }
-    let what = "client certificate for backups, and for etcdctl run as root".to_owned();
+    let what = "administrator's certificate for backups, and for etcdctl run as root".to_owned();
     Ok(Some(Step { path, action, what }))
 }
 
