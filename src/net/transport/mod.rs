@@ -63,7 +63,8 @@ pub use tls::old_files::{OldCopy, old_certificates, old_expiry};
 pub use tls::peer_address::check as check_source_address;
 pub use tls::pinned::{Pin, pinned};
 pub use tls::probe::{
-    ChainError, HandshakeFailure, ProbeResult, VerifyFailure, probe, speaks_plaintext, verify_chain,
+    ChainError, HandshakeFailure, ProbeResult, VerifyFailure, probe, speaks_plaintext,
+    verify_chain, verify_server_chain,
 };
 pub use tls::provider::random;
 pub use tls::shared_list::{lock_lists, merge_lists};

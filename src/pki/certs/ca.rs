@@ -79,8 +79,28 @@ impl Ca {
         validity: Validity,
         key: Key,
     ) -> Result<Self, CertError> {
+        self.make_for_servers(name, validity, key, BasicConstraints::Unconstrained)
+    }
+
+    /// Like [`Self::subordinate`], below a foreign CA.
+    pub(super) fn subordinate_for_servers(
+        &self,
+        name: &str,
+        validity: Validity,
+        key: Key,
+    ) -> Result<Self, CertError> {
+        self.make_for_servers(name, validity, key, BasicConstraints::Constrained(0))
+    }
+
+    fn make_for_servers(
+        &self,
+        name: &str,
+        validity: Validity,
+        key: Key,
+        constraints: BasicConstraints,
+    ) -> Result<Self, CertError> {
         let validity = validity.within(self.until);
-        let mut params = ca_params(name, validity, &key, BasicConstraints::Unconstrained)?;
+        let mut params = ca_params(name, validity, &key, constraints)?;
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         Self::from_params(name, validity, key, Some(&self.issuer), params)
     }

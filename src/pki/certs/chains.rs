@@ -1,4 +1,5 @@
-//! Tells whether a renewal would give a certificate a form that more TLS libraries accept.
+//! Finds the CAs of a chain, and tells whether a renewal would give a certificate a form that more
+//! TLS libraries accept.
 
 use std::collections::BTreeSet;
 
@@ -21,12 +22,27 @@ impl Chains {
         let is_its_chain =
             |chain: &&Vec<CertificateInfo>| chain.first().is_some_and(|ca| leaf.is_signed_by(ca));
         let Some(current) = self.0.iter().find(is_its_chain) else { return false };
-        let has_other_chain = intermediates(tail) != intermediates(current);
+        // OpenSSL follows the first CA that fits.
+        let has_other_chain =
+            tail.first() != current.first() || intermediates(tail) != intermediates(current);
         leaf.serves && (has_other_chain || lacks_key_encipherment(leaf))
     }
 }
 
-/// Neither their order nor a root that an operator has appended is worth a renewal.
+/// Those of `known` that have signed a certificate of `chain`, and those above them up to the roots.
+/// OpenSSL accepts a chain only if it ends in a root.
+pub fn cas_above(chain: &[CertificateInfo], known: &[CertificateInfo]) -> Vec<CertificateInfo> {
+    let mut found: Vec<CertificateInfo> = Vec::new();
+    loop {
+        let is_next = |ca: &&CertificateInfo| {
+            !found.contains(ca) && chain.iter().chain(&found).any(|below| below.is_signed_by(ca))
+        };
+        let Some(ca) = known.iter().find(is_next) else { return found };
+        found.push(ca.clone());
+    }
+}
+
+/// Neither their further order nor a root that an operator has appended is worth a renewal.
 fn intermediates(chain: &[CertificateInfo]) -> BTreeSet<&[u8]> {
     chain.iter().filter(|ca| !ca.is_root()).map(|ca| ca.der.as_slice()).collect()
 }

@@ -17,7 +17,7 @@ mod verdict;
 
 pub use auto::{Pair, ensure_self_signed};
 pub use ca::Ca;
-pub use chains::Chains;
+pub use chains::{Chains, cas_above};
 pub use crl_file::{RevocationList, Revoked};
 pub use issue::{Issued, Leaf, Purpose, Validity, check_client_name};
 pub use key::{Key, KeyType, Secret};
@@ -28,7 +28,7 @@ pub use pki::{
     RevokedName, ServerNames, Side, Step, Trusted, check_name, delete_cas, make_dir, no_ca,
     separate_cas, set_cas_aside, sibling,
 };
-pub use pki::{OldCa, PublicTrust, RootFit, RootKey, SavedTrust, Vouched};
+pub use pki::{ChainLimit, OldCa, PublicTrust, RootFit, RootKey, SavedTrust, Vouched};
 pub use request::Request;
 pub use store::{
     New, Owner, certificates_in, lock_dir, read, read_json, read_pem, remove_file, remove_tree,

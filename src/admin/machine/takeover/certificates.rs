@@ -28,7 +28,7 @@ use etcd_installation::CertTask;
 use etcd_net::transport::connect_tcp;
 use etcd_pki::certs::{
     CertificateInfo, Key, KeyType, OldCa, Pki, Present, Purpose, RevocationList, ServerNames, Step,
-    is_reserved, own_names,
+    cas_above, is_reserved, own_names,
 };
 use etcd_pki::issuer::{IssuerAddress, MAX_HOSTS, PORT, Token};
 use etcd_proto::enrol::Applicant;
@@ -63,6 +63,7 @@ impl Takeover<'_> {
                 .warn_of(&[*OLD_CA, *OLD_CA_KEY], "on a member that serves no certificate of a CA");
             return Ok(Link::None);
         };
+        let known = Vec::from_iter(files.iter().flat_map(|file| usable_certificates(file)));
         if let Some(path) = self.args.get(&OLD_CA_KEY) {
             let missing = || CommandError::Failed(format!("--old-ca-key: there is no file {path}"));
             let key = Key::read(path.as_ref())?.ok_or_else(missing)?;
@@ -73,15 +74,11 @@ impl Takeover<'_> {
                  each client needs the new ca.crt by then"
                 ))
             };
-            let old = OldCa::new(key, &served, &files, self.context.now).map_err(refusal)?;
+            let hosts = self.hosts(Purpose::Server)?;
+            let old = OldCa::new(key, &served, &known, hosts, self.context.now).map_err(refusal)?;
             return Ok(Link::Signed(old.into()));
         }
-        let mut cas = Vec::new();
-        for ca in files.iter().flat_map(|file| usable_certificates(file)) {
-            if served.iter().any(|one| one.is_signed_by(&ca)) && !cas.contains(&ca) {
-                cas.push(ca);
-            }
-        }
+        let mut cas = cas_above(&served, &known);
         if cas.is_empty() {
             return Err(CommandError::Failed(format!(
                 "the member's settings name no file with {:?}, the CA of its server certificate, so \

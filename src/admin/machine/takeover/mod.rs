@@ -26,7 +26,7 @@ use etcd_base::types::transition::directory;
 use etcd_command::guard::{DRY_RUN, Harm, Plan};
 use etcd_config::OldWays;
 use etcd_installation::{CertTask, Installation};
-use etcd_pki::certs::{ADMIN, Layout};
+use etcd_pki::certs::{ADMIN, ChainLimit, Layout};
 use etcd_pki::issuer::{Role, Token};
 use old_member::{OldMember, Others, has_expired, loss_by_restarting};
 use old_ways::OldTls;
@@ -234,6 +234,9 @@ impl Takeover<'_> {
             (None, _) => format!("create CAs and certificates in {dir}"),
         });
         self.describe_old_files(token, &mut plan)?;
+        if let Link::Signed(_) = link {
+            plan.change(ChainLimit::Depth.change());
+        }
         plan.change(format!("move the member and its settings to the package's unit, and keep the old files in {SAVED_DIR}"));
         if carried.user != "etcd" {
             plan.change(format!("keep running the member as the user {}", carried.user));

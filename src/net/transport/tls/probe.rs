@@ -21,7 +21,7 @@ use x509_parser::prelude::FromDer;
 use x509_parser::x509::X509Name;
 
 use super::certificate_errors::describe;
-use super::chain::Purpose;
+use super::chain::{Purpose, Roots};
 use super::provider;
 use super::system_roots;
 use super::verify::{NoVerification, delegate_signature_checks};
@@ -251,14 +251,32 @@ pub fn verify_chain(
     client: bool,
     now: i64,
 ) -> Result<(), ChainError> {
-    let other = |text: String| ChainError::Other(text);
-    let roots = system_roots::from_file(ca_file).map_err(|error| other(error.to_string()))?;
+    let roots =
+        system_roots::from_file(ca_file).map_err(|error| ChainError::Other(error.to_string()))?;
+    verify_against(&roots, chain, if client { Purpose::Client } else { Purpose::Server }, now)
+}
+
+/// Like [`verify_chain`] for a server, with the trusted `cas` in DER.
+pub fn verify_server_chain(chain: &[Vec<u8>], cas: &[&[u8]], now: i64) -> Result<(), ChainError> {
+    let mut roots = Roots::default();
+    for ca in cas {
+        roots.add(&CertificateDer::from(*ca)).map_err(ChainError::Other)?;
+    }
+    verify_against(&roots, chain, Purpose::Server, now)
+}
+
+fn verify_against(
+    roots: &Roots,
+    chain: &[Vec<u8>],
+    purpose: Purpose,
+    now: i64,
+) -> Result<(), ChainError> {
     let provider = provider::choose(&TlsLimits::default());
     let mut chain = chain.iter().map(|der| CertificateDer::from(der.as_slice()));
-    let leaf = chain.next().ok_or_else(|| other("no certificate was presented".to_owned()))?;
+    let leaf =
+        chain.next().ok_or_else(|| ChainError::Other("no certificate was presented".to_owned()))?;
     let others: Vec<CertificateDer<'_>> = chain.collect();
     let now = UnixTime::since_unix_epoch(Duration::from_secs(now.max(0).cast_unsigned()));
-    let purpose = if client { Purpose::Client } else { Purpose::Server };
     let algorithms = provider.signature_verification_algorithms.all;
     roots.check(&leaf, &others, now, purpose, algorithms).map_err(classify)
 }

@@ -35,7 +35,7 @@ pub use public_trust::PublicTrust;
 pub use recovery::RootKey;
 pub use replication::IssuedRecord;
 pub use revoked_names::RevokedName;
-pub use rotation::{Phase, Trusted};
+pub use rotation::{ChainLimit, Phase, Trusted};
 pub use server_names::ServerNames;
 pub use transfer::{CaFile, delete_cas, separate_cas, set_cas_aside};
 pub use transition::OldCa;

@@ -248,8 +248,9 @@ impl Pki {
         if line.is_empty() || self.cas.succession().exists() {
             return Ok(());
         }
+        let crossed = vouched.shortcut.iter().chain(line.iter().skip(1));
         write_all(&[
-            New::private(&self.cas.cross(), &to_pem(line.iter().skip(1)), self.ca_owner),
+            New::private(&self.cas.cross(), &to_pem(crossed), self.ca_owner),
             New::private(&self.cas.succession(), &to_pem(line), self.ca_owner),
         ])
     }

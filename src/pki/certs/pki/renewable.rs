@@ -10,7 +10,7 @@ use crate::certs::store::{New, certificates_in, read, write_all};
 use crate::certs::{CertError, CertificateInfo};
 
 impl Pki {
-    fn renewable_file(&self) -> PathBuf {
+    pub(super) fn renewable_file(&self) -> PathBuf {
         self.cas.rotation_dir().join("renewable.crt")
     }
 

@@ -1,5 +1,6 @@
 //! `etcd cert rotate-ca`: replaces the CAs without interrupting service.
 
+mod cross_signing;
 mod progress;
 mod review;
 
@@ -20,15 +21,16 @@ use etcd_base::types::hash::sha256;
 use etcd_base::types::hex::hex;
 use etcd_base::types::shell::shell_word;
 use etcd_command::Command;
+use etcd_command::guard::{ACCEPT_LOSS, DRY_RUN, Plan, YES};
 use etcd_installation::{Advice, CertTask, RotationStep};
 use etcd_pki::certs::{
-    Action, CertError, CertificateInfo, Layout, Lifetimes, Phase, Pki, Reason, Side, Step, Trusted,
-    Verdict, certificates_in, read, write_all,
+    Action, CertError, CertificateInfo, ChainLimit, Layout, Lifetimes, Phase, Pki, Reason, Side,
+    Step, Trusted, Verdict, certificates_in, read, write_all,
 };
 use etcd_pki::issuer::{Addresses, Cluster, IssuerAddress, OtherIssuers, ensure_own};
 use progress::{MEMBER_PREFIX, View};
 
-flags! { FLAGS + [ENDPOINTS];
+flags! { FLAGS + [ENDPOINTS, DRY_RUN, YES, ACCEPT_LOSS];
     TIMEOUT: String = "timeout", "How long to wait for members.", placeholder("5m");
     CA_TTL: String = "ca-ttl", "Validity of the new CAs.", placeholder("10y");
     REVIEWED: String = "reviewed",
@@ -51,17 +53,22 @@ clients get new certificates.
 
 `status` lists every certificate that new CAs renew. After a theft, review that list before `start`.
 
-Clients that know only the old root are not locked out: each root cross-signs the next, and servers
-present those certificates too, which works for six rotations. Where that does not help, `start`
-refuses and names the clients that would be locked out.",
-    example: "cert rotate-ca start
+Each root cross-signs the next, and servers present those certificates too, so clients can keep the
+old ca.crt. Some need preparation, such as nginx with its default verification depth:
+`start --dry-run` says which, and how.
+
+`end-cross-signing` has all servers present only their own CA, also after `etcd init --old-ca-key`.
+You must accept that clients with an old ca.crt lose access.",
+    example: "cert rotate-ca start --dry-run
+cert rotate-ca start
 cert rotate-ca status
 cert rotate-ca finish",
     flags: FLAGS,
     run: Some(|_, parsed, env| perform(run, parsed, env)),
-    ..command("cert rotate-ca", "start|status|finish|abort [flags]", "Replaces the certificate authorities without downtime")
+    ..command("cert rotate-ca", "start|status|finish|abort|end-cross-signing [flags]", "Replaces the certificate authorities without downtime")
 };
 
+const VERBS: &str = "start, status, finish, abort or end-cross-signing";
 /// How long a CA rotation waits for the members if `--timeout` is not given.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -70,13 +77,17 @@ const DROP_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let [verb] = args.rest.as_slice() else {
-        return Err(CommandError::Usage(
-            "specify a subcommand: start, status, finish or abort".to_owned(),
-        ));
+        return Err(CommandError::Usage(format!("specify a subcommand: {VERBS}")));
     };
     match verb.as_str() {
         "status" => args.warn_of(&[*CA_TTL, *FORCE, *REVIEWED, *TIMEOUT], "on `status`"),
+        "finish" | "abort" if args.on(&DRY_RUN) => {
+            return Err(CommandError::Usage(format!(
+                "`{verb}` has no dry run; `status` shows what it would wait for"
+            )));
+        }
         "finish" | "abort" => args.warn_of(&[*CA_TTL, *REVIEWED], "after `start`"),
+        "end-cross-signing" => args.warn_of(&[*CA_TTL, *FORCE, *REVIEWED], "on this subcommand"),
         _ => {}
     }
     let rotation = Rotation::of(args, context)?;
@@ -85,10 +96,8 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         "status" => rotation.status(),
         "finish" => rotation.finish(),
         "abort" => rotation.abort(),
-        other => {
-            let hint = "expected start, status, finish or abort";
-            Err(CommandError::Usage(format!("{other:?} is not known; {hint}")))
-        }
+        "end-cross-signing" => rotation.end_cross_signing(args),
+        other => Err(CommandError::Usage(format!("{other:?} is not known; expected {VERBS}"))),
     }
 }
 
@@ -108,7 +117,10 @@ impl Rotation {
         let endpoints =
             packaged.map_or_else(|| args.list(&ENDPOINTS), |packaged| packaged.endpoints);
         // The issuer service normally creates its own client certificate, but may not have run yet.
-        ensure_own(&Pki::open(layout.clone(), context.now)?)?;
+        let is_dry_run = args.on(&DRY_RUN);
+        if !is_dry_run {
+            ensure_own(&Pki::open(layout.clone(), context.now)?)?;
+        }
         let timeout = args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
         let endpoints_flag = if args.is_given(&ENDPOINTS.spec) {
             format!(" --endpoints {}", shell_word(&endpoints.join(",")))
@@ -129,9 +141,29 @@ impl Rotation {
         Ok(Pki::open(self.layout.clone(), unix_time())?)
     }
 
+    fn plan_start(&self) -> Result<Plan, CommandError> {
+        let pki = self.open()?;
+        let mut plan = Plan::default();
+        let phase = pki.trusted()?.phase;
+        if phase == Phase::Settled {
+            pki.check_rotation()?;
+            plan.change("create new CAs, and wait until every member trusts them");
+        }
+        plan.change("have the new CAs sign, and renew the certificates");
+        if matches!(phase, Phase::Settled | Phase::Trusting) {
+            plan.changes.extend(pki.rotation_limits()?.into_iter().map(ChainLimit::change));
+        }
+        Ok(plan)
+    }
+
     fn start(&self, args: &Args, context: &Context) -> Result<Report, CommandError> {
         let life = args.ttl(&CA_TTL)?;
         let life = life.unwrap_or(Lifetimes::default().ca);
+        let plan = self.plan_start()?;
+        if let Some(preview) = args.guard(&plan)? {
+            return Ok(preview);
+        }
+        eprintln!("{}\n", plan.announcement());
         let old_roots = certificates_in(&self.layout.root());
         // Members then reach neither each other nor an issuer, so none can report.
         let is_late = self.layout.has_expired_ca(unix_time());

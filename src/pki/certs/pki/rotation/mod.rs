@@ -5,6 +5,7 @@
 //! successor, and servers send those certificates too, so a client that knows only an old root can
 //! verify them in every phase and over several rotations.
 
+mod cross_signatures;
 mod tail;
 
 use std::path::{Path, PathBuf};
@@ -13,10 +14,13 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::hierarchy::{CaHierarchy, is_issued_by_any};
+use super::recovery::to_pem;
 use super::{Layout, Pki, Side};
 use crate::certs::issue::Validity;
 use crate::certs::store::{New, certificates_in, read, read_public, remove_tree, write_all};
 use crate::certs::{Ca, CertError, CertificateInfo, Key};
+
+pub use cross_signatures::ChainLimit;
 
 pub(super) const END: &str = "-----END CERTIFICATE-----\n";
 /// How many cross-signed former roots a server sends beside its issuing CA; webpki follows at most
@@ -154,21 +158,32 @@ impl Pki {
         Ok(out)
     }
 
-    /// Creates new CAs beside the current ones and trusts both. Fails if a key of the current CAs
-    /// is offline, or if clients would be locked out.
+    /// Fails if a rotation cannot start: if the root's key is offline, or if clients would be locked out.
+    pub fn check_rotation(&self) -> Result<(), CertError> {
+        self.check_no_transition()?;
+        self.load(&self.cas.root(), &self.cas.root_key())?;
+        self.check_succession()
+    }
+
+    fn check_no_transition(&self) -> Result<(), CertError> {
+        if !self.is_in_transition()? {
+            return Ok(());
+        }
+        let detail = "the cluster's transition to these CAs is unfinished; run `etcd cert transition \
+                      finish` first";
+        Err(CertError::Content {
+            what: self.cas.root().display().to_string(),
+            detail: detail.to_owned(),
+        })
+    }
+
+    /// Creates new CAs beside the current ones and trusts both.
     pub fn start_rotation(&self, life: Duration) -> Result<Trusted, CertError> {
         let trusted = self.trusted()?;
         if trusted.phase != Phase::Settled {
             return Ok(trusted);
         }
-        if self.is_in_transition()? {
-            let detail = "the cluster's transition to these CAs is unfinished; run `etcd cert transition \
-                          finish` first";
-            return Err(CertError::Content {
-                what: self.cas.root().display().to_string(),
-                detail: detail.to_owned(),
-            });
-        }
+        self.check_rotation()?;
         // Files left by a rotation that was interrupted at its very end would be mistaken for the
         // new CAs.
         self.clear_rotation()?;
@@ -176,7 +191,6 @@ impl Pki {
         let old = own.rotation("old");
         let new = own.rotation("new");
         let old_root = self.load(&own.root(), &own.root_key())?;
-        self.check_succession()?;
         for (layout, dir) in [(&old, old.ca_dir()), (&new, new.ca_dir())] {
             self.make_own_dir(layout.dir())?;
             self.make_own_dir(&dir)?;
@@ -195,12 +209,14 @@ impl Pki {
         made.ensure_cas(life, false)?;
         drop(made);
         let new_root = self.load(&new.root(), &new.root_key())?;
-        let succession = read_public(&own.succession())?.unwrap_or_default();
-        let crossed = self.cross(&new_root, own)?;
+        let succession = self.own_cross_signatures()?.succession;
+        let crossed =
+            self.cross(own, |name, validity, key| new_root.subordinate(name, validity, key))?;
         write_all(&[New::private(&old.cross(), &crossed, self.ca_owner)])?;
-        let former_roots: String = succession.split_inclusive(END).take(MAX_FORMER_ROOTS).collect();
-        let crossed = self.cross(&old_root, &new)? + &former_roots;
-        write_all(&[New::private(&new.cross(), &crossed, self.ca_owner)])?;
+        let former_roots = to_pem(succession.iter().take(MAX_FORMER_ROOTS));
+        let crossed =
+            self.cross(&new, |name, validity, key| old_root.subordinate(name, validity, key))?;
+        write_all(&[New::private(&new.cross(), &(crossed + &former_roots), self.ca_owner)])?;
         if self.may_have_successors()? {
             let key = key_in(&new.root_key())?;
             let until = new_root.until();
@@ -224,9 +240,8 @@ impl Pki {
     /// Refuses a rotation if clients may know only an older root from which no chain would lead to
     /// the new one.
     fn check_succession(&self) -> Result<(), CertError> {
-        let succession = read(&self.cas.succession())?.unwrap_or_default();
-        let replaced_before = self.cas.cross().is_file();
-        if !replaced_before || (1..=MAX_FORMER_ROOTS).contains(&succession.matches(END).count()) {
+        let earlier = self.own_cross_signatures()?;
+        if earlier.is_empty() || (1..=MAX_FORMER_ROOTS).contains(&earlier.succession.len()) {
             return Ok(());
         }
         let left = self.renewed_across_rotation()?;
@@ -243,15 +258,19 @@ impl Pki {
         Ca::load(&what, &text, key_in(key)?)
     }
 
-    /// Cross-signs the client CA of the hierarchy `of` with the CA `root`. The copy is dated before
-    /// the original, which NSS would otherwise pass over.
-    fn cross(&self, root: &Ca, of: &Layout) -> Result<String, CertError> {
+    /// Has `sign` cross-sign the client CA of the hierarchy `of`. The copy is dated before the
+    /// original, which NSS would otherwise pass over.
+    pub(super) fn cross(
+        &self,
+        of: &Layout,
+        sign: impl FnOnce(&str, Validity, Key) -> Result<Ca, CertError>,
+    ) -> Result<String, CertError> {
         let key = of.ca_key(Side::Client);
         let ca = self.load(&of.ca(Side::Client), &key)?;
         let original = certificates_in(&of.ca(Side::Client)).first().map_or(0, |ca| ca.not_before);
         let from = Duration::from_secs((original - 1).max(0).cast_unsigned());
         let validity = Validity { from, ..self.until(ca.until()) };
-        let crossed = root.subordinate(ca.name(), validity, key_in(&key)?)?;
+        let crossed = sign(ca.name(), validity, key_in(&key)?)?;
         Ok(crossed.certificate().to_owned())
     }
 

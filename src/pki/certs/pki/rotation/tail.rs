@@ -12,6 +12,7 @@
 
 use std::path::Path;
 
+use super::cross_signatures::CrossSignatures;
 use super::{END, Phase};
 use crate::certs::pki::cas::ROOT_NAME;
 use crate::certs::pki::recovery::to_pem;
@@ -31,24 +32,26 @@ impl Pki {
         if purpose == Purpose::Peer {
             return Ok(issuing);
         }
-        let crossed = first_block(&signing.keys.cross())?;
-        let succession = parse(&read_public(&signing.keys.succession())?.unwrap_or_default());
+        let CrossSignatures { succession, shortcut } = self.cross_signatures(&signing)?;
         if succession.is_empty() {
             // There is no previous root, or its path length let it sign only the client CA. Then its
             // path comes first during the rotation, because most clients know only that root.
+            let crossed = to_pem(&shortcut);
             let is_reissuing = self.trusted()?.phase == Phase::Reissuing;
             return Ok(if is_reissuing { crossed + &issuing } else { issuing + &crossed });
         }
         let path = issuing.clone() + &to_pem(&succession);
-        let has_several_successors =
-            succession.get(1).is_some_and(|previous| previous.common_name.starts_with(ROOT_NAME));
-        if purpose != Purpose::Server || !has_several_successors {
+        let Some(previous) = succession.get(1).filter(|_| purpose == Purpose::Server) else {
             return Ok(path);
-        }
+        };
         // GnuTLS needs a leftover certificate from the previous root, and one from the current root.
         // The former also shortens the path, for webpki and for an old CA with a path length.
-        let mut shortcut = parse(&crossed);
-        shortcut.retain(|ca| !succession.contains(ca) && is_older(ca, &parse(&issuing)));
+        let shortcut = shortcut.filter(|ca| !displaces(ca, &parse(&issuing)));
+        if shortcut.is_none() && !previous.common_name.starts_with(ROOT_NAME) {
+            // Takeovers before 1.3.0 stored no shortcut. Without it, any leftover would lock out
+            // those who trust only the old intermediate CA.
+            return Ok(path);
+        }
         Ok(path + &to_pem(&shortcut) + &first_block(&signing.certificates.ca(Side::Peer))?)
     }
 
@@ -57,20 +60,29 @@ impl Pki {
         [Purpose::Server, Purpose::Peer].into_iter().map(|purpose| self.tail(purpose)).collect()
     }
 
-    /// The tail of the issuer service's own certificates. Callers pin any trusted root, also the new
-    /// one when a rotation is being aborted, so it includes them and leads to each.
+    /// The tail of the issuer service's own certificates. Callers pin any trusted root, so it
+    /// includes them.
+    ///
+    /// When a rotation is being aborted, some have pinned the new root, which therefore vouches for
+    /// the old client CA. That certificate is shown at no other time: with it, a thief of the old key
+    /// could pose as a server for as long as the new root is trusted.
     pub(crate) fn own_tail(&self, purpose: Purpose) -> Result<String, CertError> {
+        let have_new_cas_signed = self.renewable_file().exists();
         let to_new_root = match self.trusted()?.phase {
-            Phase::Trusting => first_block(&self.cas.rotation("old").cross())?,
+            Phase::Trusting if have_new_cas_signed => {
+                first_block(&self.cas.rotation("old").cross())?
+            }
             _ => String::new(),
         };
         Ok(self.tail(purpose)? + &to_new_root + &self.roots()?)
     }
 }
 
-/// Whether NSS prefers `issuing` to `ca`. Releases up to 1.0.2 stored cross-signed CAs that are no older.
-fn is_older(ca: &CertificateInfo, issuing: &[CertificateInfo]) -> bool {
-    issuing.iter().all(|issuing| ca.not_before < issuing.not_before)
+/// Whether NSS could prefer `ca` to `issuing`. Releases up to 1.0.2 stored cross-signed CAs that are no older.
+fn displaces(ca: &CertificateInfo, issuing: &[CertificateInfo]) -> bool {
+    issuing
+        .iter()
+        .any(|issuing| ca.subject == issuing.subject && ca.not_before >= issuing.not_before)
 }
 
 /// The first certificate of a PEM file; empty if there is none.

@@ -167,6 +167,71 @@ fn an_aborted_rotation_restores_the_old_cas() {
 }
 
 #[test]
+fn the_new_root_vouches_for_no_old_ca_unless_the_rotation_is_aborted() {
+    let dir = tempfile::tempdir().unwrap();
+    let pki = pki(dir.path());
+    let old_ca = info(&pki.layout().ca(Side::Client)).remove(0);
+    let copies_of_old_ca = || {
+        let shown = CertificateInfo::from_pem("", &pki.own_tail(Purpose::Server).unwrap()).unwrap();
+        shown.iter().filter(|ca| ca.spki == old_ca.spki && **ca != old_ca).count()
+    };
+    pki.start_rotation(LIFE).unwrap();
+    assert_eq!(copies_of_old_ca(), 0);
+    pki.sign_with(true).unwrap();
+    assert_eq!(copies_of_old_ca(), 0);
+    pki.sign_with(false).unwrap();
+    assert_eq!(copies_of_old_ca(), 1);
+}
+
+fn rotate(pki: &Pki) {
+    pki.start_rotation(LIFE).unwrap();
+    pki.sign_with(true).unwrap();
+    let tails = pki.tails().unwrap();
+    pki.end_rotation().unwrap();
+    pki.publish().unwrap();
+    assert_eq!(pki.tails().unwrap(), tails, "the certificates would be renewed again");
+}
+
+#[test]
+fn ended_cross_signatures_stay_ended_and_the_next_rotation_makes_its_own() {
+    let dir = tempfile::tempdir().unwrap();
+    let pki = pki(dir.path());
+    pki.end_cross_signing().unwrap();
+    assert!(!pki.has_revocations().unwrap(), "there was nothing to end");
+    rotate(&pki);
+    rotate(&pki);
+    assert_eq!(pki.cross_signers().unwrap().len(), 2);
+    assert_eq!(pki.rotation_limits().unwrap(), [ChainLimit::Depth, ChainLimit::EarlierRoots]);
+    pki.end_cross_signing().unwrap();
+    let plain = read(&pki.layout().ca(Side::Client)).unwrap().unwrap();
+    assert_eq!(pki.tail(Purpose::Server).unwrap(), plain);
+    assert_eq!(pki.rotation_limits().unwrap(), [ChainLimit::Depth]);
+
+    let [previous_roots, ..] = trusted(&pki);
+    pki.start_rotation(LIFE).unwrap();
+    assert_eq!(pki.tail(Purpose::Server).unwrap(), plain);
+    let refused = pki.end_cross_signing().unwrap_err().to_string();
+    assert!(refused.contains("are being replaced"), "{refused}");
+    rotate(&pki);
+    assert_eq!(pki.cross_signers().unwrap(), previous_roots);
+}
+
+#[test]
+fn another_issuer_learns_the_end_of_the_cross_signatures_from_the_crl() {
+    let dir = tempfile::tempdir().unwrap();
+    let first = pki(&dir.path().join("first"));
+    rotate(&first);
+    let layout = Layout::of(&dir.path().join("second"));
+    Pki::import_cas(&layout, &first.export_cas().unwrap().unwrap(), NOW).unwrap();
+    let second = Pki::open(layout, NOW).unwrap();
+    first.end_cross_signing().unwrap();
+    assert_ne!(second.tails().unwrap(), first.tails().unwrap());
+    let list = first.layout().revocation_lists(Side::Client).remove(0);
+    second.merge_revocations(Side::Client, &list).unwrap();
+    assert_eq!(second.tails().unwrap(), first.tails().unwrap());
+}
+
+#[test]
 fn the_key_of_the_old_root_is_needed() {
     let dir = tempfile::tempdir().unwrap();
     let pki = pki(dir.path());

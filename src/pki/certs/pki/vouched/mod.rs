@@ -39,6 +39,9 @@ pub struct Vouched {
     pub uncertified_names: Vec<String>,
     /// The root signed by its predecessor, that one by its own, and so on.
     pub succession: Vec<CertificateInfo>,
+    /// A client CA that the previous root has signed. GnuTLS finds that root by it, even if the CA's
+    /// key is lost.
+    pub(super) shortcut: Option<CertificateInfo>,
     /// The serial numbers of the member that made the backup. One without a name has no marks.
     pub(super) own_serials: Vec<Vec<u8>>,
     pub(super) generation: u64,
@@ -65,12 +68,12 @@ fn is_same_ca(one: &CertificateInfo, other: &CertificateInfo) -> bool {
     one.subject == other.subject && one.spki == other.spki
 }
 
-/// The cross-signatures that lead from `root` back to earlier roots. Servers only show them, so a
-/// forged one gains no trust.
+/// The certificates that lead from `root` back to earlier roots, also through foreign intermediate
+/// CAs. Servers only show them, so a forged one gains no trust.
 fn succession(root: &CertificateInfo, all: &[CertificateInfo]) -> Vec<CertificateInfo> {
-    let crossed = || all.iter().filter(|info| is_crossed_root(info));
-    let first = crossed().find(|info| is_same_ca(info, root));
-    let line = std::iter::successors(first, |last| crossed().find(|it| last.is_signed_by(it)));
+    let links = || all.iter().filter(|info| info.is_ca && !info.is_root());
+    let first = links().find(|info| is_same_ca(info, root));
+    let line = std::iter::successors(first, |last| links().find(|ca| last.is_signed_by(ca)));
     line.take(MAX_FORMER_ROOTS + 1).cloned().collect()
 }
 
@@ -137,6 +140,12 @@ impl Vouched {
             |name: &String| !is_reserved(name) && server.is_some_and(|it| it.is_for(name));
         let (shared_names, uncertified_names) =
             trust.shared_names.iter().cloned().partition(is_certified);
+        let succession = succession(root, &all);
+        let is_shortcut = |ca: &&CertificateInfo| {
+            is_named_for(ca, Side::Client)
+                && succession.first().is_some_and(|root| root.issuer == ca.issuer)
+        };
+        let shortcut = chain.iter().find(is_shortcut).cloned();
         Self {
             fit,
             revoked: revoked_by(&client_cas, trust, saved),
@@ -144,7 +153,8 @@ impl Vouched {
             refused_cas,
             shared_names,
             uncertified_names,
-            succession: succession(root, &all),
+            succession,
+            shortcut,
             own_serials,
             generation: trust.generation,
         }

@@ -109,8 +109,8 @@ fn a_recovered_server_leads_to_every_earlier_root() {
     }
     let new = Cluster::recovered(&vouch(&lost.key(), &lost.backup(), &[]));
     let chain = new.issue(Purpose::Server, "db1");
-    let (for_gnutls, chain) = chain.split_last().unwrap();
-    assert!(for_gnutls.is_signed_by(roots.last().unwrap()));
+    let [chain @ .., of_previous, of_current] = chain.as_slice() else { panic!("{chain:?}") };
+    assert!(of_previous.is_signed_by(&roots[2]) && of_current.is_signed_by(&roots[3]));
     assert_eq!(chain.len(), 5);
     assert!(chain.windows(2).all(|pair| pair[0].is_signed_by(&pair[1])));
     assert!(roots.iter().all(|root| chain.iter().any(|link| link.is_signed_by(root))));
