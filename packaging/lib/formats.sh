@@ -87,9 +87,9 @@ make_deb() {
   deb_changelog | gzip -9n >"$doc/changelog.Debian.gz"
   put 644 "$packaging/deb/copyright" "$doc/copyright"
   put 644 "$packaging/deb/lintian-overrides" "$tree/usr/share/lintian/overrides/etcd"
-  with_guard "$packaging/deb/preinst" >"$work/deb/preinst"
-  for script in "$work/deb/preinst" "$packaging"/deb/{postinst,prerm,postrm}; do
-    put 755 "$script" "$tree/DEBIAN/${script##*/}"
+  for script in preinst postinst prerm postrm; do
+    with_guard "$packaging/deb/$script" >"$work/deb/$script"
+    put 755 "$work/deb/$script" "$tree/DEBIAN/$script"
   done
   # As a conffile, it would make dpkg prompt whenever both a release and the operator have changed it. postinst copies it.
   put 644 "$tree/etc/etcd/etcd.conf" "$tree/usr/share/etcd/etcd.conf"

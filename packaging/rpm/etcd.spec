@@ -217,17 +217,27 @@ for database in /var/lib/etcd/member/snap/db /var/lib/etcd/*/member/snap/db; do
 done
 
 %preun
+. packaging/lib/own-unit.sh
 if [ $1 -eq 0 ]; then
   # The archive and the timers of backups and applications stay enabled: after a reinstallation nobody would miss
   # them in time.
-  systemctl --no-reload disable etcd.service etcd-discovery.service etcd-renew.timer >/dev/null 2>&1 || :
+  systemctl --no-reload disable etcd-discovery.service etcd-renew.timer >/dev/null 2>&1 || :
+  if ! has_own_unit; then
+    systemctl --no-reload disable etcd.service >/dev/null 2>&1 || :
+  elif [ -e /etc/etcd/etcd.conf ]; then
+    # The administrator's unit may read this file, which rpm is about to rename or delete.
+    cp -a /etc/etcd/etcd.conf /etc/etcd/etcd.conf.kept || exit 1
+  fi
   if [ -d /run/systemd/system ]; then
-    systemctl stop etcd-archive.service etcd-backup.timer etcd-discovery.service etcd.service \
-      etcd-issuer.service etcd-pki.service etcd-renew.timer etcd-applications.timer >/dev/null 2>&1 || :
+    systemctl stop etcd-archive.service etcd-backup.timer etcd-discovery.service etcd-renew.timer \
+      etcd-applications.timer >/dev/null 2>&1 || :
+    if depends_on_package; then systemctl stop etcd.service >/dev/null 2>&1 || :; fi
+    systemctl stop etcd-issuer.service etcd-pki.service >/dev/null 2>&1 || :
   fi
 fi
 
 %postun
+if [ $1 -eq 0 ] && [ -e /etc/etcd/etcd.conf.kept ]; then mv /etc/etcd/etcd.conf.kept /etc/etcd/etcd.conf || :; fi
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload >/dev/null 2>&1 || :
   # Whoever upgrades one host after the other counts on this one to serve again; but without a quorum that

@@ -76,7 +76,7 @@ stopped_unit_is_left_alone() { # INSTALLER
 }
 
 # The tarball's program under a unit that was written by hand, in the place of the package's.
-hand_made_service_goes_on() { # INSTALLER
+hand_made_service_goes_on() { # INSTALLER REMOVAL...
   local pid
   install -D /root/etcd /opt/ours/etcd
   printf '%s\n' '[Service]' Type=notify 'ExecStart=/opt/ours/etcd --data-dir /opt/ours/data' \
@@ -90,6 +90,15 @@ hand_made_service_goes_on() { # INSTALLER
   cmp /guest/unit /etc/systemd/system/etcd.service
   systemctl --quiet is-enabled etcd
   ok "$1: our program needs no consent, even deleted, and its service keeps its unit and stays enabled"
+  echo '# Read by the own unit.' >>/etc/etcd/etcd.conf
+  "${@:2}" >/dev/null
+  is MainPID "$pid"
+  cmp /guest/unit /etc/systemd/system/etcd.service
+  systemctl --quiet is-enabled etcd
+  grep -q 'own unit' /etc/etcd/etcd.conf
+  ok "$2: the removal leaves that service running and enabled, with its settings"
+  rm /etc/etcd/etcd.conf*
+  "$1" >/dev/null
   systemctl disable --quiet --now etcd
   rm -r /etc/systemd/system/etcd.service /opt/ours
   systemctl daemon-reload
@@ -228,7 +237,7 @@ guards_the_rpm() {
   refused without useradd by_rpm
   refused test -e /usr/bin/etcd
   ok "the rpm is not installed without its users"
-  hand_made_service_goes_on by_rpm
+  hand_made_service_goes_on by_rpm rpm --erase etcd
   generator_is_careful
   rpm --erase etcd
   centos_etcd_serves
@@ -267,7 +276,7 @@ guards_the_deb() {
   install /root/go-etcd /usr/bin/etcd
   changes_nothing "/usr/bin/etcd is no release*$exchange" with_consent yes by_dpkg
   rm /usr/bin/etcd
-  hand_made_service_goes_on by_dpkg
+  hand_made_service_goes_on by_dpkg dpkg --purge etcd
   refused without dpkg-query sh /var/lib/dpkg/info/etcd.postinst configure
   ok "the deb is not configured while it cannot tell whether a purge of etcd-server would delete its data"
 }
