@@ -5,10 +5,10 @@ use std::process::Command;
 
 use etcd::certs::CertificateRole;
 
+use crate::cert::CertDir;
 use crate::cert::load::url;
 use crate::cert::machines::Machine;
 use crate::cert::service_users;
-use crate::cert::{CertDir, load};
 use crate::support::cluster::address;
 use crate::support::process::Process;
 use crate::support::wait::eventually;
@@ -57,12 +57,12 @@ fn both_releases_apply_the_requests_of_an_administrator_without_a_user() {
 #[ignore = "needs the programs of an earlier release in ETCD_EARLIER_DIR"]
 fn an_issuer_of_the_earlier_release_renews_every_role() {
     let certs = CertDir::new();
-    let url = load::url(address::reserve());
-    certs.run(&["init", "--issuer", &url]).good();
+    let issuer_url = url(address::reserve());
+    certs.run(&["init", "--issuer", &issuer_url]).good();
     let mut earlier = Command::new(std::env::var("ETCD_EARLIER_DIR").unwrap() + "/etcd");
     earlier.env_clear().current_dir(certs.home.dir());
     let mut issuer =
-        Process::start(earlier.args(["cert", "serve", "--pki-dir=pki", "--listen", &url]));
+        Process::start(earlier.args(["cert", "serve", "--pki-dir=pki", "--listen", &issuer_url]));
     issuer.wait_line("the issuer", |line| line.contains("serving certificates").then_some(()));
     let client = CertDir::new();
     fs::create_dir(client.path("")).unwrap();
