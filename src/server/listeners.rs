@@ -18,7 +18,7 @@ use etcd_cluster::renewal;
 use etcd_config::{Config, Tls};
 use etcd_net::transport::{
     BindOptions, Bound, Credentials, Inherited, Limits, Memory, Metrics, Serving, bind_or_take,
-    serve,
+    peer_faults, serve,
 };
 use etcd_pki::certs::ensure_self_signed;
 use etcd_proxy::Listening;
@@ -91,6 +91,9 @@ pub(super) async fn bind(
     .concat();
     let credentials = client_credentials(config, &urls, &counters)?;
     let peer_credentials = peer_credentials(config, &counters)?;
+    for fault in peer_faults(&config.peer_tls, &config.member.initial_advertise_peer_urls) {
+        tracing::warn!("{fault}");
+    }
     let mut open =
         async |name, urls: &[Url]| bind_or_take(urls, options, name, &mut inherited).await;
     let client = open("client", &member.listen_client_urls).await?;

@@ -16,7 +16,7 @@ HEADING = "## When a member refuses to serve\n"
 # The advice "A member that has lost data must be replaced" also follows the error for a damaged store.
 LOST_DATA = "(?<!A member that )has lost data|has already been bootstrapped"
 WAITS = "had another store before"
-UNTRUSTED = f"(?s)invalid peer certificate: UnknownIssuer.*{WAITS}"
+UNTRUSTED = f"(?s)certificate signed by unknown authority.*{WAITS}"
 LEFT_OVER = "newer files are left over .*? run `([^`]+)`"
 
 

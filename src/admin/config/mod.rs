@@ -14,10 +14,11 @@ use etcd_base::memory;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::phrase::Phrase;
 use etcd_config::{
-    self as config, Checked, Config, Encryption, Exit, KeySource, Launch, Loaded, Tls,
+    self as config, Checked, Config, Discovery, Encryption, Exit, KeySource, Launch, Loaded,
+    MemberFile, Tls,
 };
 use etcd_installation::{Installation, Starter};
-use etcd_net::transport::Material;
+use etcd_net::transport::{Material, peer_faults};
 use etcd_storage::datadir;
 use problems::{Problems, denials};
 
@@ -139,6 +140,7 @@ fn check(path: &str, current: &Launch) -> Exit {
     service.iter().flatten().filter(|it| it.launch.reads(path)).for_each(advise_for);
     if let Some(config) = config {
         certificates(&config, &mut errors, &mut warnings);
+        peer_certificates(&config, &mut errors, &mut warnings);
         warnings.extend(config.member.memory_limit.and_then(memory::setting_warning));
         errors.extend(key_file_error(config.encryption));
     }
@@ -162,7 +164,10 @@ fn has_environment_file(service: &Installation, path: &str) -> bool {
 }
 
 fn check_service(service: &Installation) -> Exit {
-    let Problems { errors, warnings } = Problems::of(service);
+    let Problems { mut errors, mut warnings } = Problems::of(service);
+    if let Ok(loaded) = service.load() {
+        peer_certificates(&loaded.config, &mut errors, &mut warnings);
+    }
     let checked = if service.can_find_denial() {
         "the service may use its files and ports"
     } else {
@@ -216,6 +221,19 @@ pub(super) fn certificates(config: &Config, errors: &mut Vec<String>, warnings: 
             }
         }
     }
+}
+
+/// A member starts with peer certificates that the others refuse, and needs none while it is alone.
+fn peer_certificates(config: &Config, errors: &mut Vec<String>, warnings: &mut Vec<String>) {
+    let Config { member, cluster, .. } = config;
+    let recorded = member.member_file.as_deref().and_then(|path| MemberFile::read(path).ok()?);
+    let has_others = match recorded {
+        Some(recorded) => recorded.members.len() > 1,
+        None => cluster.initial_members.len() > 1 || cluster.discovery != Discovery::Static,
+    };
+    let faults = peer_faults(&config.peer_tls, &member.initial_advertise_peer_urls);
+    let list = if has_others { errors } else { warnings };
+    list.extend(faults.iter().map(|fault| format!("peer: {fault}")));
 }
 
 fn open(tls: &Tls, config: &Config) -> Result<Vec<String>, String> {

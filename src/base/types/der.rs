@@ -4,15 +4,17 @@
 pub const SEQUENCE: u8 = 0x30;
 /// The tag of a BIT STRING.
 pub const BITS: u8 = 0x03;
-const OCTETS: u8 = 0x04;
+pub const INTEGER: u8 = 0x02;
+pub(crate) const OCTETS: u8 = 0x04;
+pub(crate) const OID: u8 = 0x06;
 /// The encoded version field of PKCS#8 v1.
 const VERSION: &[u8] = &[0x02, 0x01, 0x00];
 
-/// Wraps a private key in PKCS#8; `kind` is its encoded `AlgorithmIdentifier`.
-pub(crate) fn envelope(kind: &[u8], key: &[u8]) -> Vec<u8> {
-    let mut inner = Vec::with_capacity(key.len() + 64);
+/// Wraps a private key in PKCS#8; `algorithm` is the content of its `AlgorithmIdentifier`.
+pub(crate) fn envelope(algorithm: &[u8], key: &[u8]) -> Vec<u8> {
+    let mut inner = Vec::with_capacity(algorithm.len() + key.len() + 32);
     inner.extend_from_slice(VERSION);
-    inner.extend_from_slice(kind);
+    write(&mut inner, SEQUENCE, algorithm);
     write(&mut inner, OCTETS, key);
     let mut whole = Vec::with_capacity(inner.len() + 8);
     write(&mut whole, SEQUENCE, &inner);
@@ -97,7 +99,7 @@ mod tests {
     fn a_key_survives_pkcs8_wrapping() {
         for length in [0, 1, 100, 127, 128, 255, 256, 70_000] {
             let key = vec![7; length];
-            assert_eq!(inner_key(&envelope(&[SEQUENCE, 0], &key)), Some(&key[..]), "{length}");
+            assert_eq!(inner_key(&envelope(&[], &key)), Some(&key[..]), "{length}");
         }
         for cut in [&b""[..], b"\x30", b"\x30\x80", b"\x30\x89\xff\xff\xff\xff\xff\xff\xff\xff\xff"]
         {

@@ -12,7 +12,8 @@ use etcd_base::types::pki_files::DEFAULT_DIR;
 use etcd_net::client::retry::is_connection_failure;
 use etcd_net::client::{Client, Endpoint, Failed};
 use etcd_net::transport::{
-    DialError, HandshakeFailure, VerifyFailure, connect_tcp, probe, speaks_plaintext,
+    CertificateAlert, DialError, HandshakeFailure, VerifyFailure, connect_tcp, probe,
+    speaks_plaintext,
 };
 
 /// Timeout for probing whether a server speaks TLS or plaintext.
@@ -129,7 +130,7 @@ fn of_handshake(error: HandshakeFailure, has_certificate: bool) -> (String, Stri
             "the server demands a client certificate",
             "pass a client certificate with --cert and --key",
         ),
-        HandshakeFailure::Certificate(word) => of_alert(&word),
+        HandshakeFailure::Certificate(alert) => of_alert(alert),
         HandshakeFailure::Incompatible(word) => (
             format!(
                 "etcdctl and the server have no protocol version, cipher suite or kind of \
@@ -186,29 +187,33 @@ fn of_distrust(why: VerifyFailure) -> (String, String) {
 }
 
 /// The hint for a TLS alert with which the server rejected our client certificate.
-fn of_alert(word: &str) -> (String, String) {
-    match word {
-        "UnknownCA" | "CertificateUnknown" => hint(
+fn of_alert(alert: CertificateAlert) -> (String, String) {
+    match alert {
+        CertificateAlert::UnknownCa => hint(
             "the server does not trust the CA of --cert",
             "have a client certificate issued by the cluster's CA (`etcd cert issue`)",
         ),
-        "CertificateExpired" => hint(
+        CertificateAlert::Expired => hint(
             "the certificate in --cert has expired",
             "renew the certificate (`etcd cert renew`), or check the clocks of both machines",
         ),
-        "CertificateRevoked" => hint(
+        CertificateAlert::Revoked => hint(
             "the certificate in --cert was revoked",
             "get a new client certificate (`etcd cert issue`)",
         ),
-        "CertificateRequired" => hint(
+        CertificateAlert::Unsupported => hint(
+            "the certificate in --cert lacks clientAuth, or was issued only for a server",
+            "get a client certificate with the extended key usage clientAuth (`etcd cert issue`)",
+        ),
+        CertificateAlert::Required => hint(
             "the server demands a client certificate from a specific CA, and --cert is from \
              another CA",
             "get a client certificate from the cluster's CA (`etcd cert issue`)",
         ),
         other => (
             format!("the server refuses the certificate in --cert ({other})"),
-            "check the server's log: the certificate may have expired, or be from a CA the \
-             server does not trust"
+            "search the server's log for `rejected connection`, or check the certificate with \
+             `etcd cert verify --pair CERT KEY`"
                 .to_owned(),
         ),
     }

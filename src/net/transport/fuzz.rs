@@ -23,7 +23,8 @@ pub fn pem(bytes: &[u8]) {
         for certificate in pem::certificates("certificate", &path).unwrap_or_default() {
             let _ = CertificateInfo::parse(&certificate);
         }
-        let _ = (pem::private_key(&path), crl::read(&path), system_roots::from_file(&path));
+        let _ = (pem::chain(&path), pem::private_key(&path));
+        let _ = (crl::read(&path), system_roots::from_file(&path));
     });
 }
 
@@ -85,9 +86,13 @@ pub fn seeds() -> Vec<Seed> {
     let path = [bytes[0], b"\0\0\x0e\x01\x05\0\0\0\x01\x83\x41\x06/a.sck\x04\x02/x\x86"].concat();
     let ca = Authority { key: vec![7; 20].into(), number: vec![1, 0].into() };
     let wanted = Wanted { authorities: vec![ca] };
+    // SEC1 with the secret 0, under a label and a header that only a lenient reader takes.
+    let invalid_key = b"-----BEGIN KEY-----\nComment: no key\n\n\
+        MBECAQEEAwAAAKAHBgUrgQQAIQ==\n-----END KEY-----\n";
     vec![
         Seed::new("authority", "path", path),
         Seed::new("http2", "ping", bytes.concat()),
+        Seed::new("pem", "invalid-key", invalid_key.to_vec()),
         Seed::new("revocation", "wanted", wanted.encode_to_vec()),
     ]
 }

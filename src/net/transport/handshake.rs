@@ -13,15 +13,14 @@ use tokio_rustls::server::TlsStream;
 
 use super::identity::Identity;
 use super::socket::stream::{Prefixed, Stream};
-use super::tls::certificate_errors;
 use super::tls::chain::Purpose;
 use super::tls::credentials::Credentials;
 use super::tls::distrust::{Accepted, Distrust};
+use super::tls::handshake_errors::describe;
 use super::tls::peer_address;
 use super::tls::server_name::{RewrittenHello, with_hello};
 use super::tls::verify::{self, Voucher};
 use etcd_base::types::certificate::CertificateInfo;
-use etcd_base::types::clock::rfc3339;
 use etcd_base::types::hex::hex;
 use etcd_base::types::transition::Transition;
 
@@ -198,7 +197,7 @@ async fn encrypt(
     let (result, peer) = verify::record_presented(handshake).await;
     let tls = result.map_err(|error| Rejected {
         error: peer.refusal.unwrap_or_else(|| match alert(&error) {
-            Some(alert) => distrusted(alert, &error, &server_name, credentials),
+            Some(alert) => distrusted(alert, &server_name, credentials),
             None => explain_for(&error, peer.certificate.as_deref()),
         }),
         certificate: peer.certificate.clone(),
@@ -282,18 +281,13 @@ fn explain_for(error: &io::Error, certificate: Option<&CertificateInfo>) -> Stri
 
 /// Describes a handshake error with Go's wording, which operators search for, and a remedy.
 fn explain(error: &io::Error) -> String {
-    if let Some(dates) = validity_error(error) {
-        return match reason(error) {
-            "expired" => {
-                format!(
-                    "{dates}; issue the client a new certificate, or reload the client if its \
-                     certificate was already renewed"
-                )
-            }
-            _ => format!("{dates}; compare the clocks of both machines"),
-        };
-    }
     let known = match reason(error) {
+        "expired" => &format!(
+            "{}; issue the client a new certificate, or reload the client if its certificate was \
+             already renewed",
+            describe(error)
+        ),
+        "not_yet_valid" => &format!("{}; compare the clocks of both machines", describe(error)),
         "no_certificate" => {
             "tls: client didn't provide a certificate (certificate required); give it one (--cert, --key)"
         }
@@ -312,26 +306,9 @@ fn explain(error: &io::Error) -> String {
             "tls: the client's server name (SNI) is invalid, or it sent several; use the \
              server's address in its endpoint"
         }
-        "no_common_suite" => "tls: no cipher suite supported by both client and server",
-        _ => return certificate_errors::of_handshake(error).unwrap_or_else(|| error.to_string()),
+        _ => return describe(error),
     };
-    format!("{known} ({error})")
-}
-
-/// Go's text for a certificate that has expired or is not valid yet; `None` for other errors.
-pub(super) fn validity_error(error: &io::Error) -> Option<String> {
-    let cause = error.get_ref()?.downcast_ref::<RustlsError>()?;
-    let RustlsError::InvalidCertificate(problem) = cause else { return None };
-    let (now, is, limit) = match problem {
-        CertificateError::ExpiredContext { time, not_after } => (time, "after", not_after),
-        CertificateError::NotValidYetContext { time, not_before } => (time, "before", not_before),
-        _ => return None,
-    };
-    let [now, limit] = [now, limit].map(|time| rfc3339(time.as_secs().cast_signed()));
-    Some(format!(
-        "tls: failed to verify certificate: x509: certificate has expired or is not yet valid: current time \
-         {now} is {is} {limit}"
-    ))
+    known.to_owned()
 }
 
 /// The TLS alert with which the client rejected our certificate, if that ended the handshake.
@@ -350,12 +327,7 @@ fn alert(error: &io::Error) -> Option<AlertDescription> {
 
 /// Explains why a client may have rejected our certificate. Go sends the same alert for an unknown
 /// CA and for a name mismatch, so the text lists both the SNI and our SANs.
-fn distrusted(
-    alert: AlertDescription,
-    error: &io::Error,
-    sni: &str,
-    credentials: &Credentials,
-) -> String {
+fn distrusted(alert: AlertDescription, sni: &str, credentials: &Credentials) -> String {
     let ours = credentials.certificate().unwrap_or_default();
     let CertificateInfo { dns_names, ip_addresses, .. } = &ours;
     let names =
@@ -376,6 +348,11 @@ fn distrusted(
              --peer-cert-allowed-hostname",
             ours.common_name
         ),
+        _ if sni.is_empty()
+            && let Some(mistake) = dns_names.iter().find_map(|name| ours.address_as_name(name)) =>
+        {
+            format!("{mistake}; or the client does not trust this server: {advice}")
+        }
         _ if !sni.is_empty() && !ours.has_dns_name(sni) => format!(
             "the client asked for {sni:?}, but {names}: use one of these names in the client's \
              endpoint, or add the requested name to the certificate"
@@ -387,7 +364,7 @@ fn distrusted(
              address that is not listed in the certificate: {names}"
         ),
     };
-    format!("remote error: tls: bad certificate; {why} ({error})")
+    format!("remote error: tls: bad certificate; {why}")
 }
 
 /// The `reason` label for a failed handshake.

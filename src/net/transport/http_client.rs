@@ -18,6 +18,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 
 use super::BoxError;
 use super::Connection;
+use super::tls::handshake_errors;
 
 /// The largest body that [`fetch`] accepts. Member lists and discovery directories are far smaller.
 const MAX_BODY_BYTES: usize = 1 << 20;
@@ -124,6 +125,7 @@ pub async fn with_timeout<T>(
 
 /// hyper's own error text leaves out the cause, such as a TLS alert.
 fn describe(error: &hyper::Error) -> String {
-    std::error::Error::source(error)
-        .map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))
+    let Some(cause) = std::error::Error::source(error) else { return error.to_string() };
+    let cause = cause.downcast_ref().map_or_else(|| cause.to_string(), handshake_errors::describe);
+    format!("{error}: {cause}")
 }

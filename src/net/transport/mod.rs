@@ -57,10 +57,12 @@ pub use socket::tcp::connect_tcp;
 pub use tls::credentials::{Credentials, Live};
 pub use tls::crl::{ListRefused, MAX_LIST_BYTES, RevocationList, Signed};
 pub use tls::file_expiry::Expiry;
+pub use tls::handshake_errors::CertificateAlert;
 pub use tls::material::Material;
 pub use tls::old_clients::OldClients;
 pub use tls::old_files::{OldCopy, old_certificates, old_expiry};
 pub use tls::peer_address::check as check_source_address;
+pub use tls::peer_faults::peer_faults;
 pub use tls::pinned::{Pin, pinned};
 pub use tls::probe::{
     ChainError, HandshakeFailure, ProbeResult, VerifyFailure, probe, speaks_plaintext,

@@ -160,7 +160,8 @@ impl Ca {
         let info = info.first().ok_or_else(|| to_error("the file holds no certificate"))?;
         if !info.is_ca {
             return Err(to_error(
-                "the certificate is not a CA (CA:FALSE), so it cannot sign certificates",
+                "the certificate lacks the basic constraint CA:TRUE, so it cannot sign certificates; \
+                 use the certificate and the key of the CA that has issued it",
             ));
         }
         if info.public_key != key.public() {

@@ -68,8 +68,9 @@ impl RevocationList {
 
     fn from_der(what: &str, der: &[u8]) -> Result<Self, CertError> {
         let to_error = |detail: String| CertError::Content { what: what.to_owned(), detail };
-        let (_, list) = x509_parser::parse_x509_crl(der)
-            .map_err(|error| to_error(format!("not a certificate revocation list: {error}")))?;
+        let (_, list) = x509_parser::parse_x509_crl(der).map_err(|_| {
+            to_error("not a certificate revocation list, or a damaged one".to_owned())
+        })?;
         let revoked = list.iter_revoked_certificates().map(|entry| Revoked {
             serial: without_leading_zeros(entry.raw_serial()).to_vec(),
             at: Duration::from_secs(entry.revocation_date.timestamp().max(0).cast_unsigned()),

@@ -13,7 +13,7 @@ use super::store::read_pem;
 use super::{CertError, CertificateInfo};
 use etcd_base::types::hash::sha1;
 use etcd_base::types::hex::hex;
-use etcd_base::types::{keys, pem};
+use etcd_base::types::keys;
 
 /// A private key in PEM; hidden from `Debug` and zeroized on drop.
 #[derive(Clone)]
@@ -141,17 +141,10 @@ impl Key {
 
     /// Parses a PEM key (ECDSA, Ed25519 or RSA); `what` names the file in errors.
     pub fn from_pem(what: &str, text: &str) -> Result<Self, CertError> {
-        let read = pem::private_key(text.as_bytes()).ok().flatten().and_then(|mut key| {
-            let pkcs8 = keys::to_pkcs8(&key);
-            key.zeroize();
-            KeyPair::try_from(&PrivatePkcs8KeyDer::from(pkcs8.as_slice())).ok().map(Box::new)
-        });
-        read.map(Self).ok_or_else(|| CertError::Content {
-            what: what.to_owned(),
-            detail: "the file holds no private key of a supported kind: ECDSA (P-256, P-384, \
-                P-521), Ed25519 or RSA, in PEM, without a passphrase"
-                .to_owned(),
-        })
+        let to_error = |detail: String| CertError::Content { what: what.to_owned(), detail };
+        let pkcs8 = keys::from_pem(text).map_err(|error| to_error(error.to_string()))?;
+        let pair = KeyPair::try_from(&PrivatePkcs8KeyDer::from(pkcs8.as_slice()));
+        pair.map(Box::new).map(Self).map_err(|error| to_error(error.to_string()))
     }
 
     pub fn secret(&self) -> Secret {

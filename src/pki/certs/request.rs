@@ -42,8 +42,9 @@ impl Request {
             pem::lenient_blocks(text.as_bytes()).next().ok_or_else(|| not_pem("missing header"))?;
         let der =
             block.and_then(|block| block.decode()).map_err(|error| not_pem(&error.to_string()))?;
-        let (_, request) = X509CertificationRequest::from_der(&der).map_err(|error| {
-            to_error(format!("not a usable certificate signing request: {error}"))
+        let (_, request) = X509CertificationRequest::from_der(&der).map_err(|_| {
+            let why = "the file is damaged, or holds something else";
+            to_error(format!("not a usable certificate signing request: {why}"))
         })?;
         if !is_signed(&request) {
             let why = "the request's signature is invalid, or uses an unsupported algorithm";

@@ -229,8 +229,11 @@ pub(super) fn read_public(path: &Path) -> Result<Option<String>, CertError> {
     let Some(text) = read(path)?.filter(|text| !text.trim().is_empty()) else { return Ok(None) };
     let mut blocks = 0;
     for block in pem::lenient_blocks(text.as_bytes()) {
-        let public = block.ok().filter(|block| block.is(pem::CERTIFICATE) || block.is(pem::CRL));
-        if public.is_none_or(|block| block.decode().is_err()) {
+        let is_public = block.is_ok_and(|block| {
+            let is_list = block.is(pem::CRL) && block.decode().is_ok();
+            is_list || matches!(block.certificate(), Ok(Some(_)))
+        });
+        if !is_public {
             return Err(not_public(path));
         }
         blocks += 1;

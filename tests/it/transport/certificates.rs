@@ -59,7 +59,7 @@ async fn allowed_names_also_apply_to_dialled_servers() {
     {
         assert!(get(&server, &allowed).await.is_ok());
         let error = get(&server, &other).await.unwrap_err();
-        assert!(error.contains("ApplicationVerificationFailure"), "{error}");
+        assert!(error.contains("has none of the allowed names"), "{error}");
     }
 }
 
@@ -69,11 +69,11 @@ async fn clients_refuse_servers_they_cannot_verify() {
     let server = Server::start(pki.open_server("server")).await;
     let distrusting = Tls { trusted_ca_file: Some(pki.path("stranger.crt")), ..Tls::default() };
     let error = get(&server, &distrusting).await.unwrap_err();
-    assert!(error.contains("UnknownIssuer") || error.contains("invalid peer"), "{error}");
+    assert!(error.contains("certificate signed by unknown authority"), "{error}");
     server.failed_for("client_distrusts_us").await;
     let server = Server::start(pki.open_server("elsewhere")).await;
     let error = get(&server, &pki.anonymous()).await.unwrap_err();
-    assert!(error.contains("not valid for name"), "{error}");
+    assert!(error.contains("certificate is valid for elsewhere.example, not"), "{error}");
 }
 
 #[tokio::test]

@@ -69,12 +69,15 @@ async fn clients_refuse_a_server_they_cannot_trust() {
     let pki = Pki::new();
     let server = Server::start_tls(&Kind::Ours, &pki, &[]);
     let refused = try_put(server.url(), pki.client("stranger.crt", Some("client"))).await;
-    assert!(refused.unwrap_err().contains("UnknownIssuer"), "another CA was trusted");
+    assert!(refused.unwrap_err().contains("unknown authority"), "another CA was trusted");
     // Give the server a certificate for another host name.
     pki.issue("server", Purpose::Server, &["elsewhere.example"], valid());
     let mut server = Server::start_tls(&Kind::Ours, &pki, &[]);
     let refused = try_put(server.url(), pki.client("ca.crt", Some("client"))).await;
-    assert!(refused.unwrap_err().contains("not valid for name"), "a wrong name was accepted");
+    assert!(
+        refused.unwrap_err().contains("valid for elsewhere.example, not"),
+        "a wrong name was accepted"
+    );
     server.wait_rejection("valid for [\\\"elsewhere.example\\\"] and []");
 }
 

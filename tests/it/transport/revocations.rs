@@ -87,7 +87,7 @@ async fn a_connection_to_a_server_whose_certificate_is_revoked_breaks() {
     let error = stream.read_to_end(&mut rest).await.unwrap_err();
     assert!(error.to_string().contains("revoked"), "{error}");
     let error = etcd::transport::dial_with(&server.url, Some(&dialling), None).await.err().unwrap();
-    assert!(error.to_string().contains("Revoked"), "{error}");
+    assert!(error.to_string().contains("the certificate was revoked"), "{error}");
 }
 
 #[tokio::test]

@@ -18,7 +18,9 @@ use etcd_base::types::hex::hex;
 use etcd_base::types::url::Url;
 use etcd_command::Command;
 use etcd_installation::CertTask;
-use etcd_net::transport::{ChainError, HandshakeFailure, ProbeResult, TlsError, verify_chain};
+use etcd_net::transport::{
+    CertificateAlert, ChainError, HandshakeFailure, ProbeResult, TlsError, verify_chain,
+};
 use etcd_pki::certs::{
     CertificateInfo, CertificateRole, Layout, Purpose, RevocationList, Side, read,
 };
@@ -254,6 +256,8 @@ fn serving(leaf: &CertificateInfo, name: &str, layout: &Layout, checks: &mut Che
     let hosts = if hosts.is_empty() { "nothing".to_owned() } else { hosts.join(", ") };
     if leaf.is_for(name) {
         checks.pass("name", format!("{name} is among {hosts}"));
+    } else if let Some(mistake) = leaf.address_as_name(name) {
+        checks.fail("name", mistake.to_string(), "reissue the certificate");
     } else {
         checks.fail(
             "name",
@@ -294,18 +298,18 @@ fn client(
         ),
         (Some(HandshakeFailure::Certificate(why)), _) => {
             let (reason, fix) =
-                refusal_reason(why, &prober.certificates(), &probe.accepted_cas, layout, context);
+                refusal_reason(*why, &prober.certificates(), &probe.accepted_cas, layout, context);
             let detail = format!("the server refuses the client certificate ({why}): {reason}");
             checks.fail(name, detail, &fix);
         }
         (Some(fault), true) => checks.fail(
             name,
-            format!("the server requested a certificate and then ended the connection ({fault:?})"),
+            format!("the server requested a certificate and then ended the connection ({fault})"),
             "search the server's log for `rejected connection` to find the reason",
         ),
         (Some(fault), false) => checks.fail(
             name,
-            format!("the connection failed after the handshake ({fault:?})"),
+            format!("the connection failed after the handshake ({fault})"),
             "check the server's log",
         ),
         (None, true) if has_certificate => {
@@ -321,7 +325,7 @@ fn client(
 /// Works out why a server refused the client certificate, from its TLS alert, the CAs that it
 /// accepts, the certificate itself and the local CRLs. Returns the reason and the fix.
 fn refusal_reason(
-    alert: &str,
+    alert: CertificateAlert,
     presented: &[CertificateInfo],
     takes: &[String],
     layout: &Layout,
@@ -369,15 +373,15 @@ fn refusal_reason(
         lists.iter().any(|list| leaf.is_among(&list.serials()))
     });
     match alert {
-        _ if is_listed || alert == "CertificateRevoked" => {
+        _ if is_listed || alert == CertificateAlert::Revoked => {
             (format!("{name:?}, serial number {}, was revoked", hex(&leaf.serial)), another)
         }
-        "AccessDenied" => (
+        CertificateAlert::AccessDenied => (
             format!("the server does not allow the certificate's name {name:?}"),
             "compare --client-cert-allowed-cn and --client-cert-allowed-hostname of the server"
                 .to_owned(),
         ),
-        "UnknownCA" => (
+        CertificateAlert::UnknownCa => (
             format!(
                 "the trusted CA has the same name as the certificate's issuer, {issuer:?}, but \
                  did not sign the certificate"
@@ -451,6 +455,12 @@ fn use_of(leaf: &CertificateInfo, checks: &mut Checklist) {
             "reissue the certificate with subject alternative names: clients ignore the common \
              name",
         ),
+        (true, false)
+            if let Some(mistake) =
+                leaf.dns_names.iter().find_map(|name| leaf.address_as_name(name)) =>
+        {
+            checks.fail("name", mistake.to_string(), "reissue the certificate");
+        }
         (_, true) => checks.pass("name", format!("it is {:?}", leaf.common_name)),
         (_, false) => checks.pass("name", format!("the certificate is valid for {hosts}")),
     }
@@ -467,6 +477,9 @@ fn private_key(certificate: &Path, path: &Path, context: &Context, checks: &mut 
             "use the matching key, or replace both the certificate and the key (`etcd cert \
              renew`, if `etcd cert` created them)",
         ),
+        Err(why @ TlsError::Content { .. }) => {
+            checks.fail("key", why.to_string(), "correct or replace that file");
+        }
         Err(why) => checks.fail(
             "key",
             why.to_string(),

@@ -40,14 +40,12 @@ impl CertificateInfo {
         let mut found = Vec::new();
         for block in pem::lenient_blocks(text.as_bytes()) {
             let block = block.map_err(|error| to_error(error.to_string()))?;
-            if block.is(pem::CERTIFICATE) {
-                let der = block.decode().map_err(|error| to_error(error.to_string()))?;
+            if let Some(der) = block.certificate().map_err(|error| to_error(error.to_string()))? {
                 found.push(Self::from_der(what, &der)?);
             }
         }
         if found.is_empty() {
-            let detail = "the file holds no PEM certificate (-----BEGIN CERTIFICATE-----)";
-            return Err(to_error(detail.to_owned()));
+            return Err(to_error(pem::missing_certificate(text)));
         }
         Ok(found)
     }

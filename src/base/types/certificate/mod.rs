@@ -10,7 +10,7 @@ use x509_parser::asn1_rs::Tag;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::prelude::FromDer;
-use x509_parser::x509::X509Name;
+use x509_parser::x509::{X509Name, X509Version};
 
 pub use self::holder::{
     ADMIN, ALL_MACHINES, GENERATION_DOMAIN, HOLDER_DOMAIN, ISSUER_NAME, ISSUER_USER,
@@ -29,6 +29,14 @@ use super::url::Url;
 /// The header by which a gateway or proxy says that its certificate is not that of the caller. The
 /// Go etcd obeys it too.
 pub const GATEWAY_MARK: &str = "grpcgateway-accept";
+
+/// An IP address that a certificate lists only as a DNS name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the certificate lists the address {0} as a DNS name, which clients do not match; have it \
+     issued with the subject alternative name IP:{0}"
+)]
+pub struct AddressAsName(pub IpAddr);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CertificateInfo {
@@ -50,6 +58,7 @@ pub struct CertificateInfo {
     pub not_before: i64,
     /// Last second of validity, Unix time.
     pub not_after: i64,
+    /// Also true of a self-issued version 1 certificate, which can have no basic constraints.
     pub is_ca: bool,
     /// The path length constraint: how many intermediate CAs may follow this one.
     pub path_length: Option<u32>,
@@ -71,7 +80,9 @@ pub struct CertificateInfo {
 impl CertificateInfo {
     pub fn parse(der: &[u8]) -> Result<Self, String> {
         let (_, parsed) = X509Certificate::from_der(der)
-            .map_err(|error| format!("not an X.509 certificate: {error}"))?;
+            .map_err(|_| "not an X.509 certificate, or a damaged one".to_owned())?;
+        let is_old_root =
+            parsed.version() == X509Version::V1 && parsed.subject() == parsed.issuer();
         let usage = parsed.extended_key_usage().ok().flatten().map(|found| found.value);
         let constraints = parsed.basic_constraints().ok().flatten();
         let mut info = Self {
@@ -82,7 +93,7 @@ impl CertificateInfo {
             serial: without_leading_zeros(parsed.raw_serial()).to_vec(),
             not_before: parsed.validity().not_before.timestamp(),
             not_after: parsed.validity().not_after.timestamp(),
-            is_ca: parsed.is_ca(),
+            is_ca: parsed.is_ca() || is_old_root,
             path_length: constraints.and_then(|found| found.value.path_len_constraint),
             serves: usage.is_none_or(|usage| usage.any || usage.server_auth),
             connects: usage.is_none_or(|usage| usage.any || usage.client_auth),
@@ -132,7 +143,8 @@ impl CertificateInfo {
     pub fn is_for(&self, wanted: &str) -> bool {
         let wanted = wanted.trim_start_matches('[').trim_end_matches(']');
         if let Ok(address) = wanted.parse::<IpAddr>() {
-            return self.hosts.iter().any(|host| host.parse() == Ok(address));
+            let is_listed = self.hosts.iter().any(|host| host.parse() == Ok(address));
+            return is_listed && self.address_as_name(wanted).is_none();
         }
         let wanted = wanted.trim_end_matches('.');
         self.hosts.iter().any(|host| name_matches(host, wanted))
@@ -141,6 +153,13 @@ impl CertificateInfo {
     /// Whether the certificate is valid for the host of one of these URLs.
     pub fn is_for_any(&self, urls: &[String]) -> bool {
         urls.iter().any(|url| Url::parse(url).is_ok_and(|url| self.is_for(url.host())))
+    }
+
+    /// Whether `host` is an address that is among the DNS SANs, and not among the IP SANs.
+    pub fn address_as_name(&self, host: &str) -> Option<AddressAsName> {
+        let address = host.trim_matches(['[', ']']).parse().ok()?;
+        let is_name = self.dns_names.iter().any(|name| name.parse() == Ok(address));
+        (is_name && !self.ip_addresses.contains(&address)).then_some(AddressAsName(address))
     }
 
     /// Why the certificate is not valid at `now`, Unix seconds; `None` when it is.

@@ -17,7 +17,7 @@ use num_bigint::BigUint;
 use rustls::pki_types::{AlgorithmIdentifier, alg_id};
 
 use super::{Algorithm, Fallback, Hash, Verify};
-use crate::types::der;
+use crate::types::der::{self, INTEGER};
 
 /// The accepted modulus sizes: Go refuses smaller keys, and OpenSSL generates no larger ones.
 const BITS: RangeInclusive<u64> = 1024..=16384;
@@ -25,7 +25,6 @@ const BITS: RangeInclusive<u64> = 1024..=16384;
 const PROVIDER_BITS: RangeInclusive<u64> = 2048..=8192;
 /// Public exponents that Go accepts, if they are odd.
 const EXPONENTS: RangeInclusive<u32> = 3..=(1 << 31) - 1;
-const INTEGER: u8 = 0x02;
 
 pub(super) static ALGORITHMS: [Algorithm; 6] = [
     &fallback(alg_id::RSA_PKCS1_SHA256, |key, data, sig| {

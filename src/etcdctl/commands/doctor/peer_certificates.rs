@@ -17,7 +17,9 @@ use etcd_base::types::url::Url;
 use etcd_cluster::startup::peer_credentials;
 use etcd_config::MemberFile;
 use etcd_installation::{Advice, CertTask, Certificates, Installation};
-use etcd_net::transport::{DialError, HandshakeFailure, VerifyFailure, dial};
+use etcd_net::transport::{
+    CertificateAlert, DialError, HandshakeFailure, VerifyFailure, dial, peer_faults,
+};
 use etcd_proto::etcdserverpb::Member;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -28,7 +30,7 @@ pub(super) struct Handshakes(Vec<(Url, HandshakeFailure)>);
 
 impl Handshakes {
     pub(super) fn is_own_revoked(&self, own: &[Url]) -> bool {
-        let revoked = HandshakeFailure::Certificate("CertificateRevoked".to_owned());
+        let revoked = HandshakeFailure::Certificate(CertificateAlert::Revoked);
         let listed = HandshakeFailure::Untrusted(VerifyFailure::Revoked);
         self.0.iter().any(|(url, it)| *it == revoked || (*it == listed && own.contains(url)))
     }
@@ -134,6 +136,7 @@ pub(super) fn check(facts: &Facts, report: &mut Report) {
     let has_expired = facts.files.as_ref().is_some_and(|it| !it.expired(facts.now).is_empty());
     if !own.is_empty() && !has_expired {
         let tls = &config.peer_tls;
+        own.extend(peer_faults(tls, &config.member.initial_advertise_peer_urls));
         own.extend(
             tls.cert_file.iter().map(|file| format!("the certificate is {}", file.display())),
         );
@@ -156,7 +159,7 @@ fn has_odd_trust(facts: &Facts, failure: &HandshakeFailure) -> bool {
     let accepts = |member: &&Member| {
         !handshakes.explains(member) && survey.probe_of(member.id).is_some_and(|it| it.has_leader)
     };
-    *failure == HandshakeFailure::Certificate("UnknownCA".to_owned())
+    *failure == HandshakeFailure::Certificate(CertificateAlert::UnknownCa)
         && 2 * survey.voters().filter(accepts).count() > survey.voters().count()
 }
 

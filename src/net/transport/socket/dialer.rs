@@ -14,12 +14,11 @@ use tokio::net::UnixStream;
 use super::forward::{forward_ends, forward_writes};
 use super::stream::{Duplex, Prefixed};
 use super::tcp::{self, connect_from};
-use crate::transport::handshake::validity_error;
 use crate::transport::http2::frames::PREFACE;
-use crate::transport::tls::certificate_errors;
 use crate::transport::tls::chain::Purpose;
 use crate::transport::tls::credentials::Credentials;
 use crate::transport::tls::distrust::{Accepted, Distrust};
+use crate::transport::tls::handshake_errors;
 use crate::transport::tls::probe::{CLIENT_PREFACE, HandshakeFailure, explain};
 use crate::transport::tls::server_name;
 use etcd_base::types::go_formats;
@@ -37,9 +36,7 @@ pub enum DialError {
     Connect { network: &'static str, address: String, source: io::Error },
     #[error(
         "dial {address}: authentication handshake failed: {}",
-        validity_error(source)
-            .or_else(|| certificate_errors::of_handshake(source))
-            .unwrap_or_else(|| source.to_string())
+        handshake_errors::describe(source)
     )]
     Handshake { address: String, source: io::Error },
     #[error("dial {address}: no HTTP/2 server: {source}")]

@@ -28,6 +28,7 @@ use etcd_base::types::tls_settings::Tls;
 pub const MAX_LIST_BYTES: usize = 3 << 20;
 
 const WHAT: &str = "revocation list";
+const NOT_A_LIST: &str = "it is damaged, or is neither DER nor PEM with the label X509 CRL";
 
 /// A CRL number of any size: its length and its big-endian bytes without leading zeros, so that the
 /// derived order is numeric.
@@ -79,7 +80,7 @@ pub enum ListRefused {
 impl RevocationList {
     pub(crate) fn from_der(der: &[u8]) -> Result<Self, String> {
         let (rest, parsed) =
-            CertificateRevocationList::from_der(der).map_err(|error| error.to_string())?;
+            CertificateRevocationList::from_der(der).map_err(|_| NOT_A_LIST.to_owned())?;
         if !rest.is_empty() {
             return Err(format!("{} bytes follow it", rest.len()));
         }

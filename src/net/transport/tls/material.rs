@@ -7,14 +7,13 @@ use std::sync::Arc;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{NoServerSessionStorage, ParsedCertificate, ServerSessionMemoryCache};
+use rustls::server::{NoServerSessionStorage, ServerSessionMemoryCache};
 use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, NamedGroup, ServerConfig, SupportedProtocolVersion};
-use zeroize::Zeroize;
 
 use super::built_in::BuiltInCas;
-use super::chain::{ChainVerifier, Normalized, Roots};
+use super::chain::{ChainVerifier, Roots, check_critical_extensions};
 use super::crl::{self, RevocationList, Revocations, Signed};
 use super::file_expiry;
 use super::file_expiry::Expiry;
@@ -347,6 +346,12 @@ impl Material {
                 let text = "the certificate has no host name or IP address (SAN), so clients that verify names will reject it";
                 self.warnings.push(format!("certificate {path}: {text}"));
             }
+            for mistake in info.dns_names.iter().filter_map(|name| info.address_as_name(name)) {
+                self.warnings.push(format!("certificate {path}: {mistake}"));
+            }
+            if let Err(refusal) = check_critical_extensions(&info.der) {
+                self.warnings.push(format!("certificate {path}: clients refuse it: {refusal}"));
+            }
             if !info.serves {
                 let text = "the certificate's extended key usage does not include serverAuth; clients refuse it";
                 self.warnings.push(format!("certificate {path}: {text}"));
@@ -381,30 +386,15 @@ fn load_pair(
         _ => return Err(half(text(key), text(cert))),
     };
     let what = "certificate";
-    let chain = pem::certificates(what, cert)?;
+    let chain = pem::chain(cert)?;
     let content = |detail| TlsError::Content { what, path: cert.to_owned(), detail };
     let info = match chain.first() {
         Some(leaf) => CertificateInfo::parse(leaf).map_err(content)?,
         None => return Ok(None),
     };
-    let mut secret = pem::private_key(key)?;
-    let signer = provider::signing_key(&secret);
-    secret.zeroize();
-    let signer = signer.map_err(|_| TlsError::Content {
-        what: "private key",
-        path: key.to_owned(),
-        detail: "unsupported key type; use RSA (2048 bits or more), ECDSA (P-256, P-384, P-521) \
-                 or Ed25519"
-            .to_owned(),
-    })?;
-    if let Some(leaf) = chain.first() {
-        let normalized = Normalized::leaf(leaf);
-        let parsed = ParsedCertificate::try_from(&normalized.der)
-            .map_err(|error| content(format!("certificate not usable: {error}")))?;
-        let of_certificate = parsed.subject_public_key_info();
-        if signer.public_key().is_some_and(|own| own != of_certificate) {
-            return Err(TlsError::KeyMismatch { key: key.to_owned(), cert: cert.to_owned() });
-        }
+    let signer = provider::signing_key(&pem::private_key(key)?)?;
+    if signer.public_key().is_some_and(|own| *own != *info.spki) {
+        return Err(TlsError::KeyMismatch { key: key.to_owned(), cert: cert.to_owned() });
     }
     let certified = Arc::new(CertifiedKey::new(chain, signer));
     Ok(Some(Pair { key: certified, info, path: cert.to_owned() }))

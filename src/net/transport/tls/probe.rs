@@ -20,8 +20,9 @@ use tokio_rustls::TlsConnector;
 use x509_parser::prelude::FromDer;
 use x509_parser::x509::X509Name;
 
-use super::certificate_errors::describe;
+use super::certificate_errors::{address_as_name, describe, hosts_in};
 use super::chain::{Purpose, Roots};
+use super::handshake_errors::{CertificateAlert, of_alert, of_incompatibility, of_rustls};
 use super::provider;
 use super::system_roots;
 use super::verify::{NoVerification, delegate_signature_checks};
@@ -51,20 +52,23 @@ pub struct ProbeResult {
 }
 
 /// Why a TLS handshake failed, from the client's point of view.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HandshakeFailure {
-    /// The server's response was not TLS.
+    #[error("the server's response was not TLS")]
     Plaintext,
-    /// The server closed the connection without an alert.
+    #[error("the server closed the connection without an alert")]
     Closed,
-    /// The handshake timed out.
+    #[error("the server did not respond in time")]
     Silent,
-    /// The server refused our certificate or its absence, with this alert.
-    Certificate(String),
+    /// The server refused our certificate or its absence.
+    #[error("{0}")]
+    Certificate(CertificateAlert),
     /// There is no common protocol version, cipher suite or key exchange group.
+    #[error("{0}")]
     Incompatible(String),
-    /// We refused the server's certificate.
+    #[error("the server's certificate was refused")]
     Untrusted(VerifyFailure),
+    #[error("{0}")]
     Other(String),
 }
 
@@ -169,27 +173,21 @@ pub(crate) fn explain(error: &io::Error) -> HandshakeFailure {
     };
     match cause {
         RustlsError::InvalidMessage(_) => HandshakeFailure::Plaintext,
-        RustlsError::AlertReceived(alert) => match alert {
-            AlertDescription::CertificateRequired
-            | AlertDescription::BadCertificate
-            | AlertDescription::UnsupportedCertificate
-            | AlertDescription::CertificateRevoked
-            | AlertDescription::CertificateExpired
-            | AlertDescription::CertificateUnknown
-            | AlertDescription::UnknownCA
-            | AlertDescription::AccessDenied => HandshakeFailure::Certificate(format!("{alert:?}")),
-            AlertDescription::HandshakeFailure
+        RustlsError::AlertReceived(
+            alert @ (AlertDescription::HandshakeFailure
             | AlertDescription::ProtocolVersion
-            | AlertDescription::InsufficientSecurity => {
-                HandshakeFailure::Incompatible(format!("{alert:?}"))
-            }
-            other => HandshakeFailure::Other(format!("the server's alert was {other:?}")),
-        },
-        RustlsError::PeerIncompatible(why) => HandshakeFailure::Incompatible(format!("{why:?}")),
+            | AlertDescription::InsufficientSecurity),
+        ) => HandshakeFailure::Incompatible(of_alert(*alert)),
+        RustlsError::AlertReceived(alert) if let Some(alert) = CertificateAlert::of(*alert) => {
+            HandshakeFailure::Certificate(alert)
+        }
+        RustlsError::PeerIncompatible(why) => {
+            HandshakeFailure::Incompatible(of_incompatibility(why))
+        }
         RustlsError::InvalidCertificate(fault) => {
             HandshakeFailure::Untrusted(verify_failure(fault))
         }
-        other => HandshakeFailure::Other(other.to_string()),
+        other => HandshakeFailure::Other(of_rustls(other)),
     }
 }
 
@@ -206,16 +204,15 @@ fn verify_failure(fault: &CertificateError) -> VerifyFailure {
             VerifyFailure::NotYetValid
         }
         CertificateError::NotValidForName => VerifyFailure::Name(Vec::new()),
-        CertificateError::NotValidForNameContext { presented, .. } => {
-            // rustls wraps each name in its type, such as `DnsName("…")`.
-            let bare = |name: &String| {
-                let inner = name.split_once('(').map_or(name.as_str(), |(_, inner)| inner);
-                inner.trim_end_matches(')').trim_matches('"').to_owned()
-            };
-            VerifyFailure::Name(presented.iter().map(bare).collect())
+        CertificateError::NotValidForNameContext { expected, presented } => {
+            let hosts = hosts_in(presented);
+            match address_as_name(expected, &hosts) {
+                Some(mistake) => VerifyFailure::Other(mistake.to_string()),
+                None => VerifyFailure::Name(hosts),
+            }
         }
         CertificateError::Revoked => VerifyFailure::Revoked,
-        other => VerifyFailure::Other(other.to_string()),
+        other => VerifyFailure::Other(describe(other)),
     }
 }
 
@@ -292,9 +289,9 @@ fn classify(error: RustlsError) -> ChainError {
             CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
                 ChainError::Purpose
             }
-            fault => ChainError::Other(describe(&fault).unwrap_or_else(|| fault.to_string())),
+            fault => ChainError::Other(describe(&fault)),
         },
-        error => ChainError::Other(error.to_string()),
+        error => ChainError::Other(of_rustls(&error)),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::{Arc, LazyLock};
 
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
-use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::sign::SigningKey;
 use rustls::{
     CipherSuiteCommon, NamedGroup, ProtocolVersion, SupportedCipherSuite, SupportedProtocolVersion,
@@ -12,7 +12,6 @@ use rustls::{
 
 use super::server_name::RestoringHash;
 use crate::transport::error::TlsError;
-use etcd_base::types::keys;
 use etcd_base::types::signatures::{ALGORITHMS, FIPS};
 use etcd_base::types::tls_settings::{TlsLimits, TlsVersion};
 
@@ -77,11 +76,9 @@ pub(crate) fn versions(
     }
 }
 
-pub(crate) fn signing_key(
-    key: &PrivateKeyDer<'static>,
-) -> Result<Arc<dyn SigningKey>, rustls::Error> {
-    let pkcs8 = keys::to_pkcs8(key);
-    aws_lc_rs::sign::any_supported_type(&PrivatePkcs8KeyDer::from(pkcs8.as_slice()).into())
+pub(crate) fn signing_key(pkcs8: &[u8]) -> Result<Arc<dyn SigningKey>, TlsError> {
+    let key = aws_lc_rs::sign::any_supported_type(&PrivatePkcs8KeyDer::from(pkcs8).into());
+    key.map_err(|error| TlsError::Setup(error.to_string()))
 }
 
 /// Passes a rustls configuration through, unless this is the FIPS build and `is_fips` denies that

@@ -12,7 +12,9 @@ use zeroize::Zeroizing;
 use super::Claims;
 use etcd_base::files::{self, FileText, loose_mode};
 use etcd_base::types::jwt_settings::Jwt;
-use etcd_base::types::{der, keys, pem};
+use etcd_base::types::keys::{self, PrivateKeyError};
+use etcd_base::types::pem::{Block, PemError};
+use etcd_base::types::{der, pem};
 
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
@@ -20,6 +22,8 @@ pub enum KeyError {
     Read { what: &'static str, path: PathBuf, error: std::io::Error },
     #[error("auth: invalid auth options: {what} {}: expected {expected}, got {got}", path.display())]
     Content { what: &'static str, path: PathBuf, expected: String, got: String },
+    #[error("auth: invalid auth options: private key {}: {error}", path.display())]
+    Unusable { path: PathBuf, error: PrivateKeyError },
     /// All users of the machine can read or write the private key file.
     #[error(
         "auth: invalid auth options: private key {}: mode {mode:04o} lets every user of this \
@@ -68,7 +72,7 @@ impl Kind {
     const fn name(self) -> &'static str {
         match self {
             Self::Secret => "a secret",
-            Self::Rsa => "an RSA key of 2048 bits or more",
+            Self::Rsa => "an RSA key",
             Self::P256 => "an ECDSA key of the curve P-256",
             Self::P384 => "an ECDSA key of the curve P-384",
             Self::Ed25519 => "an Ed25519 key",
@@ -214,11 +218,12 @@ fn private_in(text: Zeroizing<Vec<u8>>, path: &Path, kind: Kind) -> Result<Priva
         }
         return Ok(Private { secret: text, public: Vec::new() });
     }
-    let key = pem::private_key(FileText::decode(&text).lossy().as_bytes())
-        .ok()
-        .flatten()
-        .ok_or_else(|| wrong_key(WHAT, path, kind, "a file without a complete PEM private key"))?;
-    let secret = keys::to_pkcs8(&key);
+    let secret = keys::from_pem(&FileText::decode(&text).lossy()).map_err(|error| match error {
+        PrivateKeyError::Missing | PrivateKeyError::Pem(PemError::Truncated) => {
+            wrong_key(WHAT, path, kind, "a file without a complete PEM private key")
+        }
+        error => KeyError::Unusable { path: path.to_owned(), error },
+    })?;
     let pkcs8 = PrivatePkcs8KeyDer::from(secret.as_slice());
     let pair = KeyPair::from_pkcs8_der_and_sign_algo(&pkcs8, kind.family())
         .map_err(|_| wrong_key(WHAT, path, kind, "another kind of key"))?;
@@ -230,22 +235,27 @@ fn public(path: &Path, kind: Kind) -> Result<Vec<u8>, KeyError> {
     public_in(&read("public key", path)?, path, kind)
 }
 
-/// Extracts the `subjectPublicKey` from a PEM public key or certificate; `path` is only for error
-/// messages.
+/// Extracts the `subjectPublicKey` from a PEM public key or certificate, whatever its label says;
+/// `path` is only for error messages.
 fn public_in(bytes: &[u8], path: &Path, kind: Kind) -> Result<Vec<u8>, KeyError> {
     let text = FileText::decode(bytes).lossy();
     let wrong = |got| wrong_key("public key", path, kind, got);
-    let other = "another kind of key";
-    if let Some(Ok(key)) = pem::decode(text.as_bytes(), pem::PUBLIC_KEY).next() {
-        let (_, info) = SubjectPublicKeyInfo::from_der(&key).map_err(|_| wrong("a damaged key"))?;
-        return bits(&info, kind).ok_or_else(|| wrong(other));
-    }
-    if let Some(Ok(certificate)) = pem::decode(text.as_bytes(), pem::CERTIFICATE).next() {
-        let (_, parsed) =
-            X509Certificate::from_der(&certificate).map_err(|_| wrong("a damaged certificate"))?;
-        return bits(parsed.public_key(), kind).ok_or_else(|| wrong(other));
-    }
-    Err(wrong("a file without a complete PEM public key"))
+    let is_public = |block: &Block<'_>| block.is(pem::PUBLIC_KEY) || block.is(pem::CERTIFICATE);
+    let block = pem::preferred_block(text.as_bytes(), is_public).ok().flatten();
+    let key = block.filter(|block| !block.is_private_key()).and_then(|block| block.decode().ok());
+    let key = key.ok_or_else(|| wrong("a file without a complete PEM public key"))?;
+    let is_pkcs1 =
+        matches!(der::sequence(&key).as_deref(), Some([(der::INTEGER, _), (der::INTEGER, _)]));
+    let found = if is_pkcs1 {
+        (kind == Kind::Rsa).then_some(key)
+    } else if let Ok((_, info)) = SubjectPublicKeyInfo::from_der(&key) {
+        bits(&info, kind)
+    } else {
+        let (_, certificate) = X509Certificate::from_der(&key)
+            .map_err(|_| wrong("neither a public key nor a certificate"))?;
+        bits(certificate.public_key(), kind)
+    };
+    found.ok_or_else(|| wrong("another kind of key"))
 }
 
 /// The `subjectPublicKey`, if the key is of this kind.

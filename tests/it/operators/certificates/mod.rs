@@ -3,4 +3,5 @@
 
 mod algorithms;
 mod constraints;
+mod formats;
 mod wildcards;

@@ -19,6 +19,9 @@ pub(super) const POLICY_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 36];
 const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 0x1d, 37];
 pub(super) const INHIBIT_ANY_POLICY: &[u8] = &[0x55, 0x1d, 54];
 
+/// The arc of the extensions that Active Directory Certificate Services add.
+const MICROSOFT: &str = "1.3.6.1.4.1.311.";
+
 const OF_WEBPKI: [&[u8]; 5] =
     [KEY_USAGE, ALTERNATIVE_NAMES, BASIC_CONSTRAINTS, CRL_DISTRIBUTION_POINTS, EXTENDED_KEY_USAGE];
 const BEYOND_WEBPKI: [&[u8]; 5] =
@@ -41,7 +44,12 @@ impl<'a> Extension<'a> {
 
     /// Whether we check this extension ourselves, and hide it from webpki.
     pub(super) fn is_beyond_webpki(&self) -> bool {
-        BEYOND_WEBPKI.contains(&self.id)
+        BEYOND_WEBPKI.contains(&self.id) || self.is_unhandled()
+    }
+
+    /// Whether this extension forbids trusting the certificate, because Go does not know it.
+    fn is_unhandled(&self) -> bool {
+        self.is_critical && !OF_WEBPKI.contains(&self.id) && !BEYOND_WEBPKI.contains(&self.id)
     }
 }
 
@@ -90,11 +98,15 @@ impl<'a> Extensions<'a> {
         })
     }
 
-    pub(super) fn check_critical(&self) -> Result<(), Refusal> {
-        let mut critical = self.all.iter().filter(|extension| extension.is_critical);
-        match critical.find(|one| !OF_WEBPKI.contains(&one.id) && !one.is_beyond_webpki()) {
-            Some(unknown) => Err(Refusal::Critical(Oid::new(unknown.id.into()).to_id_string())),
-            None => Ok(()),
+    /// `holder` names this certificate in the error.
+    pub(super) fn check_critical(&self, holder: &'static str) -> Result<(), Refusal> {
+        let Some(unknown) = self.all.iter().find(|extension| extension.is_unhandled()) else {
+            return Ok(());
+        };
+        let mut name = Oid::new(unknown.id.into()).to_id_string();
+        if name.starts_with(MICROSOFT) {
+            name.push_str(" of Microsoft");
         }
+        Err(Refusal::Critical { name, holder })
     }
 }

@@ -31,6 +31,7 @@ use x509_parser::x509::X509Version;
 use self::extensions::Extensions;
 pub(crate) use self::normalized::Normalized;
 use self::normalized::{NormalizedChain, OriginalBytes, signed_part};
+use super::certificate_errors::of_webpki;
 use super::server_name;
 use super::verify::{NoVerification, delegate_signature_checks};
 
@@ -41,8 +42,11 @@ pub(super) enum Refusal {
         "a root or intermediate certificate is not authorized to sign for this name: {name} {why}"
     )]
     Name { name: String, why: &'static str },
-    #[error("unhandled critical extension {0} in a CA of the certificate chain")]
-    Critical(String),
+    #[error(
+        "unhandled critical extension {name} in {holder}; have it issued without marking that \
+         extension critical"
+    )]
+    Critical { name: String, holder: &'static str },
     #[error(
         "unhandled critical extension: critical name constraints may only cover DNS names, IP \
          addresses, email addresses and URIs"
@@ -56,6 +60,12 @@ pub(super) enum Refusal {
     Policy,
     #[error("malformed extension in the certificate chain")]
     Malformed,
+}
+
+impl From<Refusal> for Error {
+    fn from(refusal: Refusal) -> Self {
+        CertificateError::Other(OtherError(Arc::new(refusal))).into()
+    }
 }
 
 /// The extended key usage that a certificate must allow: `serverAuth` or `clientAuth`.
@@ -117,7 +127,8 @@ struct TrustedCa {
 
 impl TrustedCa {
     fn read(der: &CertificateDer<'_>) -> Result<Self, String> {
-        let (_, parsed) = X509Certificate::from_der(der).map_err(|error| error.to_string())?;
+        let (_, parsed) =
+            X509Certificate::from_der(der).map_err(|_| of_webpki(&webpki::Error::BadDer))?;
         let constraints = parsed.basic_constraints().ok().flatten().map(|found| found.value);
         let is_ca = match constraints {
             Some(constraints) => constraints.ca,
@@ -174,7 +185,7 @@ impl Roots {
         if self.holds(der).is_some() {
             return Ok(());
         }
-        let anchor = anchor_from_trusted_cert(der).map_err(|error| error.to_string())?.to_owned();
+        let anchor = anchor_from_trusted_cert(der).map_err(|error| of_webpki(&error))?.to_owned();
         self.cas.push(TrustedCa::read(der)?);
         self.anchors.push(TrustAnchor { name_constraints: None, ..anchor });
         Ok(())
@@ -200,6 +211,7 @@ impl Roots {
     ) -> Result<(), Error> {
         let chain = NormalizedChain::of(leaf, intermediates);
         let end = EndEntityCert::try_from(&chain.leaf.der).map_err(to_rustls_error)?;
+        check_critical_extensions(leaf)?;
         if let Some(trusted) = self.holds(leaf) {
             return trusted.check(time, purpose).map_err(to_rustls_error);
         }
@@ -234,7 +246,7 @@ impl Roots {
         )
         .map(|_| ())
         .map_err(|error| match refusal.take() {
-            Some(reason) => CertificateError::Other(OtherError(Arc::new(reason))).into(),
+            Some(reason) => reason.into(),
             None => to_rustls_error(error),
         })
     }
@@ -265,8 +277,14 @@ fn read_path<'a>(
     originals.chain([signed_part(&trusted.der)]).map(|signed| Extensions::read(signed?)).collect()
 }
 
+/// Fails if a leaf has a critical extension that Go does not know.
+pub(super) fn check_critical_extensions(leaf: &[u8]) -> Result<(), Refusal> {
+    let extensions = signed_part(leaf).and_then(Extensions::read).ok_or(Refusal::Malformed)?;
+    extensions.check_critical("the certificate")
+}
+
 fn check_extensions(path: &[Extensions<'_>]) -> Result<(), Refusal> {
-    path.iter().try_for_each(Extensions::check_critical)?;
+    path.iter().skip(1).try_for_each(|ca| ca.check_critical("the certificate of a CA"))?;
     name_constraints::check(path)?;
     policies::check(path)
 }

@@ -163,6 +163,27 @@ fn a_copy_of_a_ca_without_its_constraints_does_not_lift_them() {
 }
 
 #[test]
+fn an_unknown_critical_extension_is_refused_by_name_wherever_it_is() {
+    let mark = |params: &mut CertificateParams| {
+        let mut extension = rcgen::CustomExtension::from_oid_content(&[1, 2, 3], vec![5, 0]);
+        extension.set_criticality(true);
+        params.custom_extensions.push(extension);
+    };
+    let root = Signer::new("root", |_| {});
+    let leaf = root.leaf(mark);
+    let middle = root.below("middle", mark);
+    let below_middle = middle.leaf(|_| {});
+    for refused in [
+        verify(&[&root.der], &[&leaf], Client),
+        verify(&[&leaf], &[&leaf], Client),
+        verify(&[&root.der], &[&below_middle, &middle.der], Client),
+        verify(&[&middle.der], &[&below_middle], Client),
+    ] {
+        assert!(refused.as_ref().is_err_and(|error| error.contains("1.2.3")), "{refused:?}");
+    }
+}
+
+#[test]
 fn only_cas_may_sign() {
     let root = Signer::new("root", |_| {});
     let plain = root.below("plain", |params| params.is_ca = IsCa::NoCa);
