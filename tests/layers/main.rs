@@ -16,7 +16,7 @@ const LIBRARIES: [(&str, &[&str]); 3] = [
             "storage/encryption/cipher.rs",
             "net/transport/tls/provider.rs",
             "base/types/hash.rs",
-            "base/types/keys.rs",
+            "base/types/keys",
             "base/types/signatures",
         ],
     ),
