@@ -176,6 +176,8 @@ get_promtool() {
   mkdir -p "$tools" && ln -sf "$program" "$tools/promtool"
 }
 
+get_nginx() { cached "$tools/nginx-package" apt_unpack nginx && ln -sf nginx-package/usr/sbin/nginx "$tools/"; }
+
 # An OpenTelemetry Collector with a terminal UI: the only build of the collector on conda-forge.
 get_collector() { cached "$tools/otel" from_conda otel-tui=0.7.1 && ln -sf otel/bin/otel-tui "$tools/"; }
 

@@ -5,6 +5,7 @@ mod advice;
 mod applications;
 mod attachments;
 mod audit;
+mod chains;
 mod commands;
 mod diagnosis;
 mod enrol;

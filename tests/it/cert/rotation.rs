@@ -8,6 +8,7 @@ use etcd::certs::{CertError, CertificateInfo, Layout, Leaf, Lifetimes, Pki, Purp
 use etcd::transport::verify_chain;
 use etcd::types::clock::unix_time;
 
+use crate::cert::access::ctl;
 use crate::cert::load::{Cluster, Load, point_at, term, url};
 use crate::cert::{CertDir, enrol};
 use crate::support::allowed::skip;
@@ -274,6 +275,42 @@ fn a_client_with_the_first_root_gets_in_after_two_replacements_that_went_as_prin
     put("4");
     rotate("finish", "60s").good();
     put("5");
+}
+
+#[test]
+fn the_plans_name_what_old_clients_lose_and_the_cross_signed_chain_ends_only_with_consent() {
+    let certs = CertDir::new();
+    let addr = (address::reserve(), address::reserve());
+    let _member = enrol::found(&certs, addr);
+    let issuer = enrol::serve(&certs, &["--endpoints", &url(addr.0)]);
+    point_at(&certs, &issuer);
+    let old_root = keep(&certs).join("ca.crt");
+    let admin = certs.path("clients/admin");
+    let put = |root: &Path| ctl(&url(addr.0), root, Some(&admin), &["put", "k", "v"]);
+    let rotate = |words: &[&str]| {
+        certs.run(&[&["rotate-ca", "--timeout=60s", "--endpoints", &url(addr.0)], words].concat())
+    };
+    let plan = rotate(&["start", "--dry-run"]).good().stdout;
+    assert!(plan.contains("proxy_ssl_verify_depth"), "{plan}");
+    assert!(!certs.path("ca/rotation").exists());
+    let started = rotate(&["start"]).good();
+    assert!(started.stderr.contains("proxy_ssl_verify_depth"), "{}", started.stderr);
+    assert_eq!(rotate(&["finish", "--dry-run"]).code, Some(2));
+    rotate(&["finish"]).good();
+
+    let refused = rotate(&["end-cross-signing"]);
+    let names_old_root = refused.stderr.contains(&subjects(&old_root)[0]);
+    assert!(refused.code == Some(1) && names_old_root, "{refused:?}");
+    put(&old_root).good();
+    rotate(&["end-cross-signing", "--accept-loss=access"]).good();
+    let verify = |root: &Path| {
+        let root = format!("--cacert={}", root.display());
+        certs.run(&["verify", &url(addr.0), &root]).code
+    };
+    assert_eq!([verify(&old_root), verify(&certs.path("ca.crt"))], [Some(1), Some(0)]);
+    assert_eq!(subjects(&certs.path("server.crt")).len(), 2);
+    // Nothing is left to lose.
+    rotate(&["end-cross-signing"]).good();
 }
 
 #[test]

@@ -1,9 +1,10 @@
 //! NSS, GnuTLS and OpenSSL accept our server certificates, and those that they refuse are renewed.
+//! The module `chains` tries every chain.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use etcd::certs::{CertificateInfo, Layout, Lifetimes, Pki, Purpose, write_certificate};
+use etcd::certs::{CertificateInfo, Layout, Lifetimes, Pki, write_certificate};
 use etcd::types::clock::unix_time;
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, Issuer, KeyPair, KeyUsagePurpose};
 
@@ -16,7 +17,8 @@ use crate::support::server::{Kind, Server};
 use crate::support::wait::eventually;
 
 pub(super) const NSS: &str = "libcurl-nss.so.4";
-const LIBRARIES: [&str; 3] = [NSS, "libcurl-gnutls.so.4", "libcurl.so.4"];
+pub(super) const GNUTLS: &str = "libcurl-gnutls.so.4";
+pub(super) const OPENSSL: &str = "libcurl.so.4";
 
 /// Gets `/version` through a build of libcurl; `None` if that is not installed. `files` are the CA,
 /// and optionally a client's certificate and key.
@@ -34,38 +36,20 @@ pub(super) fn curl(library: &str, server: &str, files: &[PathBuf]) -> Option<Com
     output.as_ref().map(CommandOutput::of)
 }
 
-/// Checks that each library verifies the directory's server certificate with each of `roots`.
+/// Checks that each build of libcurl verifies the directory's server certificate.
 #[track_caller]
-fn all_connect(certs: &CertDir, roots: &[PathBuf], when: &str) {
+fn all_connect(certs: &CertDir) {
     let certificate = format!("--cert-file={}", certs.path("server.crt").display());
     let key = format!("--key-file={}", certs.path("server.key").display());
     let server = Server::start_with(&Kind::Ours, "https", &[&certificate, &key]);
-    for library in LIBRARIES {
-        for root in roots {
-            let output = curl(library, &server.url(), std::slice::from_ref(root));
-            let code = output.map_or(Some(0), |output| output.code);
-            assert_eq!(code, Some(0), "{library} with {} {when}", root.display());
-        }
+    for library in [NSS, GNUTLS, OPENSSL] {
+        let output = curl(library, &server.url(), &[certs.path("ca.crt")]);
+        assert_eq!(output.map_or(Some(0), |output| output.code), Some(0), "{library}");
     }
 }
 
 fn open(certs: &CertDir) -> Pki {
     Pki::open(Layout::of(&certs.path("")), unix_time()).unwrap()
-}
-
-/// Moves a rotation to its next phase, and has the server certificate issued in that phase.
-fn advance<T, E: std::fmt::Debug>(certs: &CertDir, step: impl FnOnce(&Pki) -> Result<T, E>) {
-    let pki = open(certs);
-    step(&pki).unwrap();
-    pki.publish().unwrap();
-    pki.renew(&pki.layout().pair(Purpose::Server, ""), &[], None).unwrap();
-}
-
-/// Copies `ca.crt`, as a client keeps it.
-fn keep_root(certs: &CertDir, name: &str) -> PathBuf {
-    let kept = certs.home.dir().join(name);
-    std::fs::copy(certs.path("ca.crt"), &kept).unwrap();
-    kept
 }
 
 fn leaf(path: &Path) -> CertificateInfo {
@@ -104,37 +88,13 @@ fn renewed<'a>(certs: &CertDir, stems: &[&'a str]) -> Vec<&'a str> {
 fn rsa_server_certificates_are_accepted_and_those_without_key_encipherment_are_renewed_once() {
     let certs = CertDir::new();
     certs.run(&["init", "--key-type=rsa"]).good();
-    let roots = [certs.path("ca.crt")];
-    all_connect(&certs, &roots, "after init");
+    all_connect(&certs);
     let stems = ["server", "peer", "clients/admin"];
     for (stem, ca) in stems.into_iter().zip(["client-ca", "peer-ca", "client-ca"]) {
         drop_key_encipherment(&certs, stem, ca);
     }
     assert_eq!(renewed(&certs, &stems), ["server", "peer"]);
     assert_eq!(renewed(&certs, &stems), [""; 0]);
-}
-
-#[test]
-fn old_and_new_roots_verify_the_server_in_every_phase_of_two_rotations() {
-    let certs = CertDir::ready();
-    let mut roots = vec![keep_root(&certs, "first-root.crt")];
-    for new_root in ["second-root.crt", "third-root.crt"] {
-        let with_both = [roots.clone(), vec![certs.path("ca.crt")]].concat();
-        advance(&certs, |pki| pki.start_rotation(Lifetimes::default().ca));
-        all_connect(&certs, &with_both, "while `start` waits");
-        advance(&certs, |pki| pki.sign_with(true));
-        all_connect(&certs, &with_both, "after `start`");
-        let pki = open(&certs);
-        pki.end_rotation().unwrap();
-        pki.publish().unwrap();
-        drop(pki);
-        roots.push(keep_root(&certs, new_root));
-        all_connect(&certs, &roots, "after `finish`");
-        assert!(
-            certs.read("server.crt").ends_with(&open(&certs).tail(Purpose::Server).unwrap()),
-            "`finish` has changed the chain, so the certificate would be renewed again"
-        );
-    }
 }
 
 #[test]

@@ -14,7 +14,7 @@
 //! | `ETCD_EARLIER_DIR` | an earlier release of this project, for `cluster::upgrade` |
 //! | `ETCD_RELEASED_STORES_DIR` | stores of earlier releases, beside those in `tests/released` |
 //! | `ETCD_CLIENTS_DIR` | the clients from `tests/clients/build DIR` |
-//! | `ETCD_TOOLS_DIR` | `goreman`, `promtool`, `otel-tui`, `rclone`, `minio`, `age` and `zstd` |
+//! | `ETCD_TOOLS_DIR` | `goreman`, `promtool`, `otel-tui`, `rclone`, `minio`, `nginx`, `age` and `zstd` |
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
