@@ -255,8 +255,8 @@ impl<S> Shared<S> {
         };
         let distrust = match admission {
             Admission::Certificates(accepted, begun) => {
-                let listed = |info| credentials.enter(&client.remote, info);
-                let _listed = client.certificate.as_ref().map(listed);
+                let certificate = client.certificate.as_ref();
+                let _listed = certificate.map(|info| credentials.enter(&client.remote, info));
                 Some(credentials.until_distrusted(accepted, *begun).await)
             }
             // Boxed, so that the connections outside a transition do not pay for this future.

@@ -2,14 +2,13 @@
 
 use std::path::Path;
 
-use rustls::pki_types::PrivateKeyDer;
 use zeroize::Zeroizing;
 
 use super::material::Material;
 use super::pem;
 use crate::transport::error::TlsError;
 use etcd_base::types::certificate::CertificateInfo;
-use etcd_base::types::pem::{CERTIFICATE, CRL, PKCS1_KEY, PKCS8_KEY, SEC1_KEY, encode};
+use etcd_base::types::pem::{CERTIFICATE, CRL, PRIVATE_KEY, encode};
 use etcd_base::types::tls_settings::{Tls, TlsLimits};
 use etcd_base::types::transition::{OldExpiry, Original};
 
@@ -48,14 +47,8 @@ fn settings_for(original: &Original) -> Tls {
 fn as_pem(original: &Original) -> Result<Zeroizing<String>, TlsError> {
     Ok(Zeroizing::new(match original {
         Original::Pair { certificate, key } => {
-            let chain = encode_all(CERTIFICATE, &pem::certificates("certificate", certificate)?);
-            let key = Zeroizing::new(pem::private_key(key)?);
-            let label = match *key {
-                PrivateKeyDer::Pkcs1(_) => PKCS1_KEY,
-                PrivateKeyDer::Sec1(_) => SEC1_KEY,
-                _ => PKCS8_KEY,
-            };
-            chain + &Zeroizing::new(encode(label, key.secret_der()))
+            let chain = encode_all(CERTIFICATE, &pem::chain(certificate)?);
+            chain + &Zeroizing::new(encode(PRIVATE_KEY, &pem::private_key(key)?))
         }
         Original::Cas(file) => {
             encode_all(CERTIFICATE, &pem::certificates("trusted CA file", file)?)
