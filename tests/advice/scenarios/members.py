@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from cluster import HostCluster
+from cluster import HostCluster, quoted_commands
 from hosts import Host, eventually, require
 from scenario import scenario
 from setups import as_flags
@@ -71,7 +71,12 @@ def wiped_disk(cluster: HostCluster) -> None:
 def removed_member(cluster: HostCluster) -> None:
     """a member is removed by mistake, and its log says how it returns"""
     db1, _, db3 = cluster.hosts
-    rejoin(cluster, db3, cluster.hint_after(db3, lambda: cluster.remove(db3)))
+    command = cluster.hint_after(db3, lambda: cluster.remove(db3))
+    if cluster.setup.has_our_ca:
+        additions = [each for each in quoted_commands(cluster.setup.log(db3)) if "member add" in each]
+        require(additions, "the log does not say how an administrator adds the member")
+        eventually(lambda: cluster.follow(db1, additions[-1]))
+    rejoin(cluster, db3, command)
     cluster.wait_until_gone(db1, "members-missing", "former-member")
 
 
@@ -83,6 +88,23 @@ def retired_service(cluster: HostCluster) -> None:
     cluster.follow(db3, cluster.advised(db3, "service", "keep-off"))
     db3.run("! systemctl is-enabled etcd && ! systemctl is-active etcd")
     cluster.wait_until_whole(db1, db2)
+    if cluster.setup.has_our_ca:
+        add = cluster.advised(db3, "service", "add-member")
+        eventually(lambda: cluster.follow(db1, add))
+    cluster.resolve(db3, "service", "rejoin")
+
+
+@scenario("add-member", where=lambda setup: setup.has_unit and setup.has_our_ca)
+def removed_machine(cluster: HostCluster) -> None:
+    """a removed machine neither administers nor returns until it is added again"""
+    db1, _, db3 = cluster.hosts
+    cluster.remove(db3)
+    add = cluster.advised(db3, "service", "add-member")
+    require(add == cluster.refusal(db3, "etcd rejoin", "add-member", "member add"), "doctor and rejoin disagree")
+    for command in (f"etcdctl --endpoints {cluster.setup.url(db1)} put k v", "etcd cert renew admin --force"):
+        refused = db3.attempt(command)
+        require("not in the cluster" in refused.stderr, f"`{command}` was not refused: {refused}")
+    eventually(lambda: cluster.follow(db1, add))
     cluster.resolve(db3, "service", "rejoin")
 
 
@@ -113,10 +135,14 @@ def corrupt_member(cluster: HostCluster) -> None:
     stop = cluster.advised(db3, "alarm", "stop", has_command=cluster.setup.has_unit)
     kinds = ("save-store", "remove-member", "rejoin", "disarm-alarms")
     save, remove, repair, disarm = (cluster.advised(db3, "alarm", kind) for kind in kinds)
+    add = cluster.advised(db3, "alarm", "add-member") if cluster.setup.has_our_ca else None
     cluster.stop_as_advised(db3, stop)
     cluster.follow(db3, save)
     db3.run("etcdutl snapshot status member-*.db")
     cluster.follow(db3, remove)
+    if add:
+        # The certificate of db3 no longer administers the cluster.
+        eventually(lambda: cluster.follow(cluster.hosts[0], add))
     rejoin(cluster, db3, repair)
     cluster.follow(db3, disarm)
     cluster.wait_until_gone(db3, "alarm")

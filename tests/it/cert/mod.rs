@@ -34,6 +34,7 @@ mod proxy;
 mod recover;
 mod recover_by_flags;
 mod rejoin;
+mod removed;
 mod renewal;
 mod repeated_join;
 mod revocation;

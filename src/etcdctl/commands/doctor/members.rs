@@ -218,7 +218,7 @@ pub(super) fn replace(survey: &Survey, finding: Finding, name: &str, id: u64) ->
     if let Some(member) = member.filter(|_| survey.here().pki_dir().is_some()) {
         let name = member.name.clone();
         let task = ClientTask::AddMember { name, peer_urls: member.peer_ur_ls.clone() };
-        finding = survey.advise_client(finding, "Add the member again:", task);
+        finding = survey.advise_client(finding, "Then, on another member, add it again:", task);
     }
     let on =
         survey.probe_of(id).map_or_else(|| survey.elsewhere(), |it| survey.installation_at(it));
