@@ -47,6 +47,7 @@ mod successors;
 mod tls_libraries;
 mod tokens;
 mod total_loss;
+mod transition;
 mod unattended;
 mod upgrade;
 mod users;
