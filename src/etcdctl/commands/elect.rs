@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::commands::command;
 use crate::commands::kv::key_range::bytes;
-use crate::concurrency::session::{LeaseSession, SESSION_TTL, failed};
+use crate::concurrency::session::{LeaseSession, SESSION_TTL, Wording, failed};
 use crate::concurrency::waiters::{first_event, oldest, prefix, revision};
 use crate::print::KvResponse;
 use crate::session::{Environment, Session, block_on};
@@ -21,6 +21,8 @@ flags! { FLAGS;
     LISTEN: bool = "listen", "observation mode: prints each leader", short('l');
 }
 
+const WORDING: Wording = Wording { expired: "elect: session expired", held: "the leadership" };
+
 pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(elect(parsed, environment))),
@@ -28,7 +30,7 @@ pub(crate) static COMMAND: Command = Command {
                   leader\n\
                   key, and stays leader until you stop the command. With -l, prints each new \
                   leader\n\
-                  instead.",
+                  instead. The exit code is 1 if the leadership is lost.",
     example: "elect scheduler host-1",
     ..command(
         "elect",
@@ -55,9 +57,8 @@ async fn elect(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fai
         [name, proposal] => {
             let name = bytes(name);
             let proposal = bytes(proposal);
-            let expired = "elect: session expired";
             let mut lease_session =
-                LeaseSession::begin(parsed, environment, SESSION_TTL, expired).await?;
+                LeaseSession::begin(parsed, environment, SESSION_TTL, WORDING).await?;
             let outcome = lead(&mut lease_session, &name, proposal).await;
             lease_session.end(outcome).await
         }
@@ -74,8 +75,9 @@ async fn lead(
     proposal: Bytes,
 ) -> Result<(), Failure> {
     let held = lease_session.wait_for(name, proposal).await?;
-    lease_session.print(&held, "elect: session expired").await?;
-    lease_session.hold().await
+    lease_session.print(&held, WORDING.expired).await?;
+    lease_session.next().await;
+    Ok(())
 }
 
 /// Prints each leader, and each new proposal of a leader.

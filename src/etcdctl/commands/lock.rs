@@ -10,7 +10,8 @@ use rustix::process::{Pid, Signal as Raw, kill_process};
 
 use crate::commands::kv::key_range::bytes;
 use crate::commands::{command, exec_command};
-use crate::concurrency::session::{LeaseSession, SESSION_TTL, failed};
+use crate::concurrency::process_tree;
+use crate::concurrency::session::{LeaseSession, SESSION_TTL, Wording, failed};
 use crate::concurrency::waiters::HeldKey;
 use crate::session::{Environment, block_on};
 use etcd_base::args::{Parsed, flags};
@@ -24,6 +25,8 @@ flags! { FLAGS;
          time", default("10");
 }
 
+const WORDING: Wording = Wording { expired: "session expired", held: "the lock" };
+
 pub(crate) static COMMAND: Command = Command {
     flags: FLAGS,
     run: Some(|_, parsed, environment| block_on(lock(parsed, environment))),
@@ -33,7 +36,10 @@ pub(crate) static COMMAND: Command = Command {
                   it until it is\n\
                   stopped. The command receives the lock's key in ETCD_LOCK_KEY, and the \
                   revision at which the\n\
-                  lock was acquired in ETCD_LOCK_REV. Flags of the command go after two dashes.",
+                  lock was acquired in ETCD_LOCK_REV. Flags of the command go after two dashes.\n\n\
+                  If the lock is lost, the exit code is 1. The command and its child processes \
+                  then get SIGTERM,\n\
+                  and SIGKILL after 10 seconds.",
     example: "lock backup -- sh -c 'tar -cf /backup/data.tar /data'",
     ..command("lock", "<lockname> [exec-command arg1 arg2 ...] [flags]", "Acquires a named lock")
 };
@@ -49,8 +55,7 @@ async fn lock(parsed: &mut Parsed, environment: &Environment) -> Result<(), Fail
         ttl if ttl > 0 => ttl,
         _ => SESSION_TTL,
     };
-    let mut lease_session =
-        LeaseSession::begin(parsed, environment, ttl, "session expired").await?;
+    let mut lease_session = LeaseSession::begin(parsed, environment, ttl, WORDING).await?;
     let outcome = locked(&mut lease_session, &name, &command).await;
     lease_session.end(outcome).await
 }
@@ -65,12 +70,15 @@ async fn locked(
         return run(lease_session, &held, program, arguments).await;
     }
     lease_session.print(&held, "lock lost on init").await?;
-    lease_session.hold().await
+    lease_session.next().await;
+    Ok(())
 }
 
 /// Runs a command under the lock. Signals must not release the lock before the command exits:
 /// SIGTERM is forwarded to it, and a terminal's SIGINT reaches it directly. SIGHUP kills `etcdctl`
 /// unless it runs under `nohup`; the lock is then released when its lease expires.
+///
+/// A command whose lock is lost is stopped, because another client may hold the lock by then.
 async fn run(
     lease_session: &mut LeaseSession,
     held: &HeldKey,
@@ -99,12 +107,20 @@ async fn run(
                     let _ = kill_process(pid, Raw::TERM);
                 }
                 (Some(_), _) => {}
-                (None, _) => eprintln!("the lock was lost, but the command is still running"),
+                (None, _) => {
+                    eprintln!("the lock was lost, so the command is being stopped");
+                    if let Some(pid) = pid {
+                        process_tree::stop(pid).await;
+                    }
+                    // The loss is the error to report, whatever the command's exit status is.
+                    let _ = waiting.await;
+                    return Ok(());
+                }
             },
         }
     };
     match exec_command::exit_error(status) {
-        None => Ok(()),
+        None => lease_session.confirm(held).await,
         Some(error) => Err(Failure::new(ExitKind::Child(exec_command::code(status)), error)),
     }
 }

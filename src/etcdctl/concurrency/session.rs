@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::task::JoinSet;
+use tonic::{Code, Status};
 
 use crate::concurrency::lease_keep_alive::LeaseKeeper;
+use crate::concurrency::loss::{Loss, still_held, until_lost};
 use crate::concurrency::waiters::{HeldKey, wait_in_queue};
 use crate::global_flags::COMMAND_TIMEOUT;
 use crate::print::KvResponse;
@@ -18,16 +20,24 @@ use etcd_proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest, RangeReque
 /// The default TTL of a session's lease, in seconds.
 pub(crate) const SESSION_TTL: i64 = 60;
 
+/// How a command words its errors.
+#[derive(Clone, Copy)]
+pub(crate) struct Wording {
+    /// etcd's text for a lost lease.
+    pub(crate) expired: &'static str,
+    /// What the key stands for, such as "the lock".
+    pub(crate) held: &'static str,
+}
+
 /// A lease that is renewed in the background, and the signals that end its use.
 pub(crate) struct LeaseSession {
     session: Session,
     lease: i64,
-    /// The renewal task, which ends when the lease is lost.
-    keeping: JoinSet<()>,
-    lost: bool,
+    /// The tasks that renew the lease and watch the held key. Each ends with a loss.
+    keeping: JoinSet<Loss>,
+    loss: Option<Loss>,
     signals: Signals,
-    /// The error text for a lost lease.
-    expired: &'static str,
+    wording: Wording,
     limit: Duration,
 }
 
@@ -37,7 +47,7 @@ impl LeaseSession {
         parsed: &mut Parsed,
         environment: &Environment,
         ttl: i64,
-        expired: &'static str,
+        wording: Wording,
     ) -> Result<Self, Failure> {
         let session = Session::open_without_timeout(&mut parsed.values, environment).await?;
         let limit = parsed.values.get(&COMMAND_TIMEOUT);
@@ -54,26 +64,33 @@ impl LeaseSession {
         // Renew once before using the lease: if the grant's response was slow, it may have expired
         // already.
         tokio::select! {
-            renewed = keeper.next() => renewed.ok().flatten().ok_or_else(|| failed(expired))?,
+            renewed = keeper.next() => {
+                renewed.ok().flatten().ok_or_else(|| failed(wording.expired))?
+            }
             _ = signals.next() => return Err(interrupted()),
         };
         let mut keeping = JoinSet::new();
-        keeping.spawn(async move { while let Ok(Some(_)) = keeper.next().await {} });
-        Ok(Self { session, lease: granted.id, keeping, lost: false, signals, expired, limit })
+        keeping.spawn(async move {
+            while let Ok(Some(_)) = keeper.next().await {}
+            Loss::Lease
+        });
+        Ok(Self { session, lease: granted.id, keeping, loss: None, signals, wording, limit })
     }
 
     /// Joins the queue for the lock or election `name`, and waits until this client is first.
     pub(crate) async fn wait_for(&mut self, name: &[u8], value: Bytes) -> Result<HeldKey, Failure> {
-        tokio::select! {
-            held = wait_in_queue(&self.session, name, value, self.lease) => {
-                held?.ok_or_else(|| failed(self.expired))
-            }
+        let held = tokio::select! {
+            held = wait_in_queue(&self.session, name, value, self.lease) => held?,
             _ = self.keeping.join_next() => {
-                self.lost = true;
-                Err(failed(self.expired))
+                self.loss = Some(Loss::Lease);
+                None
             }
-            _ = self.signals.next() => Err(interrupted()),
-        }
+            _ = self.signals.next() => return Err(interrupted()),
+        };
+        let held = held.ok_or_else(|| failed(self.wording.expired))?;
+        let watched = HeldKey { key: held.key.clone(), revision: held.revision };
+        self.keeping.spawn(until_lost(self.session.client.clone(), watched));
+        Ok(held)
     }
 
     /// Prints the key held for a lock or election, or fails with `gone` if it no longer exists.
@@ -91,46 +108,56 @@ impl LeaseSession {
         session.print(&KvResponse::Get(&response))
     }
 
-    pub(crate) async fn hold(&mut self) -> Result<(), Failure> {
-        match self.next().await {
-            Some(_) => Ok(()),
-            None => Err(failed(self.expired)),
-        }
-    }
-
-    /// Waits for the next signal. Returns `None`, once, when the lease is lost.
+    /// Waits for the next signal; `None` once the held key is lost, which [`Self::end`] reports.
     pub(crate) async fn next(&mut self) -> Option<Signal> {
-        if self.lost {
-            return Some(self.signals.next().await);
-        }
         tokio::select! {
-            signal = self.signals.next() => Some(signal),
-            _ = self.keeping.join_next() => {
-                self.lost = true;
+            biased;
+            loss = self.keeping.join_next() => {
+                self.loss = Some(loss.and_then(Result::ok).unwrap_or(Loss::Lease));
                 None
             }
+            signal = self.signals.next() => Some(signal),
         }
     }
 
-    /// Revokes the lease, which deletes its key, and returns `outcome` or else the revocation's
-    /// error.
+    /// Asks the cluster whether the key is still held, so that [`Self::end`] also reports a loss
+    /// that a paused process or a hung member has not noticed yet.
+    pub(crate) async fn confirm(&mut self, held: &HeldKey) -> Result<(), Failure> {
+        let held_at = within(self.limit, still_held(&self.session.client, held)).await;
+        if held_at.map_err(|status| failed(describe(&status)))?.is_none() {
+            self.loss = Some(Loss::Deleted);
+        }
+        Ok(())
+    }
+
+    /// Revokes the lease, which deletes its key. Fails with the loss of the key, or else with
+    /// `outcome`, or else with the revocation's error.
     pub(crate) async fn end(mut self, outcome: Result<(), Failure>) -> Result<(), Failure> {
         self.keeping.abort_all();
-        if self.lost {
-            return outcome;
+        let Wording { expired, held } = self.wording;
+        if self.loss == Some(Loss::Lease) {
+            return Err(failed(expired));
         }
-        let client = &self.session.client;
+        let mut leases = self.session.client.lease();
         let request = LeaseRevokeRequest { id: self.lease };
-        let revoked = async { client.lease().lease_revoke(request).await };
-        let ended = match tokio::time::timeout(self.limit, revoked).await {
-            Ok(Ok(_)) => Ok(()),
-            // The lease has just expired, so the lock or election key is gone too.
-            Ok(Err(status)) if status.code() == tonic::Code::NotFound => Ok(()),
-            Ok(Err(status)) => Err(failed(describe(&status))),
-            Err(_) => Err(failed("context deadline exceeded")),
-        };
-        outcome.and(ended)
+        let error = within(self.limit, leases.lease_revoke(request)).await.err();
+        let has_expired = error.as_ref().is_some_and(|status| status.code() == Code::NotFound);
+        match (self.loss, error) {
+            (Some(Loss::Denied(why)), _) => Err(failed(format!("{held} was lost: {why}"))),
+            (Some(_), _) if has_expired => Err(failed(expired)),
+            (Some(_), _) => Err(failed(format!("{held} was lost: its key was deleted"))),
+            (None, Some(status)) if !has_expired => outcome.and(Err(failed(describe(&status)))),
+            (None, _) => outcome,
+        }
     }
+}
+
+async fn within<T>(
+    limit: Duration,
+    call: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    let late = |_| Err(Status::deadline_exceeded("context deadline exceeded"));
+    tokio::time::timeout(limit, call).await.unwrap_or_else(late)
 }
 
 pub(crate) fn failed(message: impl Into<String>) -> Failure {

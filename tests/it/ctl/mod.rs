@@ -12,6 +12,7 @@ mod ends;
 mod exit_handlers;
 mod ignored_flags;
 mod login;
+mod lost_locks;
 mod outage;
 mod srv_discovery;
 mod tools;

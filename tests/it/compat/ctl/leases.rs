@@ -368,6 +368,15 @@ fn lease_and_lock_bugs_of_etcd_are_fixed() {
     assert_eq!(leases(), 0);
     run_owned(&real, &server, "lock l /bin/true");
     assert_eq!(leases(), 1, "fixed in etcd meanwhile?");
+    // etcd's `lock` succeeds although its key was deleted while the command ran.
+    let deleting = |program: &Kind| {
+        let etcdctl = program.program("etcdctl");
+        let del =
+            format!("{} --endpoints={} del --prefix gone/", etcdctl.display(), server.address());
+        run_owned(program, &server, &format!("lock gone -- {del}"))
+    };
+    assert!(deleting(&real).contains("Some(0)"), "fixed in etcd meanwhile?");
+    assert!(deleting(&Kind::Ours).contains("Some(1)"));
     // In etcd, a command under two nested locks gets the outer lock's variables.
     let nested = |program: &Kind| {
         let path = program.program("etcdctl");
@@ -394,7 +403,7 @@ fn run_owned(program: &Kind, server: &Server, text: &str) -> String {
 }
 
 #[test]
-fn lock_forwards_sigterm_and_warns_when_the_lock_is_lost() {
+fn lock_forwards_sigterm() {
     let server = Server::start(&Kind::Ours);
     let script =
         "lock l -- /bin/sh -c 'trap \"exit 7\" TERM; echo ready; while :; do sleep 0.1; done'";
@@ -403,14 +412,4 @@ fn lock_forwards_sigterm_and_warns_when_the_lock_is_lost() {
     running.signal("TERM");
     assert_eq!(running.wait_end().code(), Some(7), "{:?}", running.output());
     assert!(keys(&server, "l/").is_empty());
-    let script = "lock l --ttl=6 -- /bin/sh -c 'while [ ! -e done ]; do sleep 0.1; done'";
-    let mut running = start(&Kind::Ours, &server, script);
-    wait_for_keys(&server, "l/", 1);
-    let key = keys(&server, "l/").remove(0);
-    assert!(
-        start(&Kind::Ours, &server, &format!("lease revoke {}", &key[2..])).wait_end().success()
-    );
-    running.wait_line("the warning", |line| line.contains("the lock was lost").then_some(()));
-    std::fs::write(server.home().join("done"), "").unwrap();
-    assert_eq!(running.wait_end().code(), Some(0), "{:?}", running.output());
 }

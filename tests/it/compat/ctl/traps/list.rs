@@ -257,6 +257,12 @@ const LEASES: &[Trap] = &[
         Test(LEASE_BUGS),
     ),
     trap(
+        "a command goes on and succeeds after its lock is lost",
+        Fixed,
+        "another client may hold the lock by then",
+        Test(LEASE_BUGS),
+    ),
+    trap(
         "a lock inside a lock sees the key of the outer one",
         Fixed,
         "a command that checks its lock checks the wrong one",
