@@ -12,7 +12,7 @@ use crate::support::pki::{Pki, valid};
 use crate::support::server::{Kind, Server};
 use crate::support::wait::within;
 
-fn client(server: &Server, pki: &Pki, name: &str) -> Client {
+pub(super) fn client(server: &Server, pki: &Pki, name: &str) -> Client {
     let tls = Some(pki.client("ca.crt", Some(name)));
     let endpoints = vec![server.url()];
     Client::lazy(&Options { endpoints, tls, ..Options::default() }).unwrap()

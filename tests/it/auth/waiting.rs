@@ -66,13 +66,14 @@ async fn permissions_are_checked_again_when_a_lock_is_granted() {
 
     // An unrelated change to roles must not affect alice's pending Lock call.
     let mut waiting = wait(&session, &tokens).await;
-    play(&mut session, &mut tokens, &[("root", Call::RoleAdd("other")), release.clone()]).await;
+    play(&mut session, &mut tokens, &[("root", Call::RoleAdd("other")), release]).await;
     let held = within("the lock", waiting.join_next()).await.unwrap().unwrap();
     assert_eq!(held.unwrap().into_inner().key, "al/5");
     play(&mut session, &mut tokens, &[("root", Call::Unlock("al/5")), hold]).await;
 
     let mut waiting = wait(&session, &tokens).await;
-    play(&mut session, &mut tokens, &[("root", Call::Revoke("alice", "a")), release]).await;
+    // The refusal does not wait for the lock to be released.
+    play(&mut session, &mut tokens, &[("root", Call::Revoke("alice", "a"))]).await;
     let status = within("a refusal", waiting.join_next()).await.unwrap().unwrap().unwrap_err();
     assert_eq!((status.code(), status.message()), (Code::Unknown, "etcdserver: permission denied"));
     wait_for_key(&session, &tokens, "al/5", false).await;

@@ -1,36 +1,47 @@
-//! A watch lasts as long as its user.
+//! A watch lasts as long as its user may read its range.
 
+use etcd::certs::Purpose;
 use etcd::client::{Client, Options};
 use etcd::proto::etcdserverpb::{
     AuthRoleDeleteRequest, AuthRoleRevokePermissionRequest, AuthUserChangePasswordRequest,
     AuthUserDeleteRequest, AuthUserRevokeRoleRequest, WatchCreateRequest,
 };
 use etcd::proto::v3electionpb::LeaderRequest;
+use tonic::Code;
 
+use super::certificate::client;
 use super::lifetimes::{add_role, add_user, begin, grant_role, login, stranger};
 use crate::support::cluster::production::{ANONYMOUS, APPLICATION, ensure};
 use crate::support::cluster::requests::{put, rpc, try_get, try_put};
 use crate::support::cluster::{Cluster, Plan};
+use crate::support::pki::{Pki, valid};
 use crate::support::proxy::Proxy;
 use crate::support::server::{Kind, Server};
 use crate::support::session::{WatchSession, opening, put_request};
 use crate::support::wait::{LIMIT, comes_true, within};
 
-async fn assert_all_canceled(stream: &mut WatchSession, watchers: i64) {
+async fn assert_canceled(stream: &mut WatchSession, id: i64) {
     let reason = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
-    let mut ids = Vec::new();
-    for _ in 0..watchers {
-        let response = stream.next().await;
-        assert!(response.canceled && !response.created, "{response:?}");
-        assert_eq!(response.cancel_reason, reason);
-        ids.push(response.watch_id);
-    }
-    ids.sort_unstable();
-    assert_eq!(ids, Vec::from_iter(0..watchers));
+    let response = stream.next().await;
+    assert!(response.canceled && !response.created, "{response:?}");
+    assert_eq!((response.watch_id, response.cancel_reason.as_str()), (id, reason));
+}
+
+async fn watch(client: &Client, key: &'static str) -> WatchSession {
+    let mut stream = WatchSession::over(client);
+    stream.send(opening(WatchCreateRequest { key: key.into(), ..Default::default() })).await;
+    assert!(!stream.next().await.canceled);
+    stream
+}
+
+async fn assert_event(stream: &mut WatchSession, value: &str) {
+    let response = stream.next().await;
+    let values: Vec<_> = response.events.iter().flat_map(|event| &event.kv).collect();
+    assert!(values.len() == 1 && values[0].value == value, "{response:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_ends_with_its_user_and_not_with_its_token_or_a_permission() {
+async fn a_watch_ends_with_its_permission_and_not_with_its_token() {
     let server = Server::start_with(&Kind::Ours, "http", &["--bcrypt-cost=4"]);
     begin(&stranger(&server.url())).await;
     let proxy = Proxy::before(&server);
@@ -65,44 +76,122 @@ async fn a_watch_ends_with_its_user_and_not_with_its_token_or_a_permission() {
     };
     rpc(auth.user_change_password(change)).await.unwrap();
 
-    let permission = AuthRoleRevokePermissionRequest {
-        role: "a".into(),
-        key: "a".into(),
-        range_end: "b".into(),
-    };
-    rpc(auth.role_revoke_permission(permission)).await.unwrap();
-    let role = AuthUserRevokeRoleRequest { name: "alice".into(), role: "b".into() };
-    rpc(auth.user_revoke_role(role)).await.unwrap();
-    rpc(auth.role_delete(AuthRoleDeleteRequest { role: "c".into() })).await.unwrap();
-    for key in ["a", "b", "c", "d"] {
-        put(&root, key, "second").await;
-        for stream in &mut streams {
-            assert_eq!(stream.next().await.events[0].kv.as_ref().unwrap().value, "second");
+    let keys = ["a", "b", "c", "d"];
+    for (id, key) in (0..).zip(keys) {
+        match key {
+            "a" => {
+                let permission = AuthRoleRevokePermissionRequest {
+                    role: "a".into(),
+                    key: "a".into(),
+                    range_end: "b".into(),
+                };
+                rpc(auth.role_revoke_permission(permission)).await.unwrap();
+            }
+            "b" => revoke_role(&root, "b").await,
+            "c" => {
+                rpc(auth.role_delete(AuthRoleDeleteRequest { role: "c".into() })).await.unwrap();
+            }
+            _ => {
+                let user = AuthUserDeleteRequest { name: "alice".into() };
+                rpc(auth.user_delete(user)).await.unwrap();
+            }
         }
-    }
-
-    rpc(auth.user_delete(AuthUserDeleteRequest { name: "alice".into() })).await.unwrap();
-    put(&root, "d", "secret").await;
-    for stream in &mut streams {
-        assert_all_canceled(stream, 4).await;
+        put(&root, key, "secret").await;
+        for stream in &mut streams {
+            assert_canceled(stream, id).await;
+        }
+        for permitted in keys.into_iter().filter(|later| *later > key) {
+            put(&root, permitted, key).await;
+            for stream in &mut streams {
+                assert_event(stream, key).await;
+            }
+        }
     }
 }
 
+async fn revoke_role(root: &Client, role: &str) {
+    let request = AuthUserRevokeRoleRequest { name: "alice".into(), role: role.into() };
+    rpc(root.auth().user_revoke_role(request)).await.unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deleted_user_no_longer_observes_an_election() {
+async fn a_watch_of_a_range_ends_when_a_part_of_it_is_revoked() {
+    let server = Server::start_with(&Kind::Ours, "http", &["--bcrypt-cost=4"]);
+    begin(&stranger(&server.url())).await;
+    let root = login(&server.url(), "root", "rootpw").await;
+    add_role(&root, "b").await;
+    for role in ["b", "root"] {
+        grant_role(&root, "alice", role).await.unwrap();
+    }
+    let mut stream = WatchSession::over(&login(&server.url(), "alice", "pw").await);
+    let both = WatchCreateRequest { key: "a".into(), range_end: "c".into(), ..Default::default() };
+    stream.send(opening(both)).await;
+    assert!(!stream.next().await.canceled);
+
+    revoke_role(&root, "root").await;
+    put(&root, "b", "covered by two roles").await;
+    assert_event(&mut stream, "covered by two roles").await;
+    revoke_role(&root, "b").await;
+    assert_canceled(&mut stream, 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_user_without_permission_no_longer_observes_an_election() {
     let server = Server::start_with(&Kind::Ours, "http", &["--bcrypt-cost=4"]);
     begin(&stranger(&server.url())).await;
     let root = login(&server.url(), "root", "rootpw").await;
     let alice = login(&server.url(), "alice", "pw").await;
-    put(&root, "a/1", "first").await;
-    let mut leaders =
-        rpc(alice.election().observe(LeaderRequest { name: "a".into() })).await.unwrap();
-    within("the leader", leaders.message()).await.unwrap().unwrap();
+    for deletes_user in [false, true] {
+        grant_role(&root, "alice", "a").await.unwrap();
+        put(&root, "a/1", "first").await;
+        let mut leaders =
+            rpc(alice.election().observe(LeaderRequest { name: "a".into() })).await.unwrap();
+        within("the leader", leaders.message()).await.unwrap().unwrap();
 
-    rpc(root.auth().user_delete(AuthUserDeleteRequest { name: "alice".into() })).await.unwrap();
-    put(&root, "a/1", "secret").await;
-    let ended = within("the end of the stream", leaders.message()).await.unwrap_err();
-    assert!(ended.message().contains("permission denied"), "{ended:?}");
+        if deletes_user {
+            let user = AuthUserDeleteRequest { name: "alice".into() };
+            rpc(root.auth().user_delete(user)).await.unwrap();
+        } else {
+            revoke_role(&root, "a").await;
+        }
+        put(&root, "a/1", "secret").await;
+        let ended = within("the end of the stream", leaders.message()).await.unwrap_err();
+        assert!(ended.message().contains("permission denied"), "{ended:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn enabling_authentication_makes_clients_without_a_user_watch_again() {
+    let server = Server::start_with(&Kind::Ours, "http", &["--bcrypt-cost=4"]);
+    let proxy = Proxy::before(&server);
+    let direct = stranger(&server.url());
+    let mut streams = [watch(&direct, "a").await, watch(&stranger(&proxy.address), "a").await];
+    put(&direct, "a", "public").await;
+    for stream in &mut streams {
+        assert_event(stream, "public").await;
+    }
+    begin(&direct).await;
+    put(&login(&server.url(), "root", "rootpw").await, "a", "secret").await;
+    for stream in &mut streams {
+        assert_eq!(stream.receive().await.unwrap_err().code(), Code::Unavailable);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn enabling_authentication_gives_a_watch_the_permissions_of_its_certificate() {
+    let pki = Pki::new();
+    for name in ["alice", "root"] {
+        pki.issue(name, Purpose::Client, &[], valid());
+    }
+    let server = Server::start_tls(&Kind::Ours, &pki, &["--bcrypt-cost=4"]);
+    let [alice, root] = ["alice", "root"].map(|name| client(&server, &pki, name));
+    let mut permitted = watch(&alice, "a").await;
+    let mut forbidden = watch(&alice, "b").await;
+    begin(&root).await;
+    put(&root, "b", "secret").await;
+    put(&root, "a", "own").await;
+    assert_canceled(&mut forbidden, 0).await;
+    assert_event(&mut permitted, "own").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -141,6 +230,6 @@ async fn deleting_a_user_on_one_member_ends_its_watches_on_the_others() {
     }
     comes_true("a write", async || try_put(&root, put_request("k", "secret")).await.ok()).await;
     for stream in &mut streams {
-        assert_all_canceled(stream, 1).await;
+        assert_canceled(stream, 0).await;
     }
 }
