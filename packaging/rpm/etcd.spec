@@ -50,6 +50,7 @@ find usr/share/doc -type f -printf '%%%%doc /%%p\n' >>%{_topdir}/completions
 %{_unitdir}/etcd-backup.timer
 %{_unitdir}/etcd-backup-first.timer
 %{_unitdir}/etcd-backup-key.path
+%{_unitdir}/etcd-backup-trust.path
 %{_unitdir}/etcd-discovery.service
 /usr/lib/systemd/system-generators/etcd-generator
 /usr/lib/systemd/system-preset/90-etcd.preset

@@ -22,6 +22,7 @@ check_contents() {
     "-rwxr-xr-x root /usr/lib/etcd/replace-go-etcd" "-rwxr-xr-x root /usr/lib/etcd/prepare-timers" \
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-backup-first.timer" \
     "-rw-r--r-- root /usr/lib/systemd/system/etcd-backup-key.path" "-rwxr-xr-x root /usr/lib/etcd/prepare-backups" \
+    "-rw-r--r-- root /usr/lib/systemd/system/etcd-backup-trust.path" \
     "-rw-r--r-- root /etc/etcd/etcd.conf" "-rw-r--r-- root /usr/lib/firewalld/services/etcd.xml" \
     "-rw-r--r-- root /usr/share/man/man8/etcd.8.gz" "-rw-r--r-- root /usr/share/man/man1/etcd.1.gz" \
     "-rw-r--r-- root /usr/share/man/man1/etcdctl.1.gz" "-rw-r--r-- root /usr/share/man/man1/etcdutl.1.gz" \

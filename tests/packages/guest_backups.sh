@@ -39,6 +39,25 @@ backups_follow_their_settings() {
 
 newest_backup() { find /var/backups/etcd-daily -name 'etcd-*Z.db*' | sort | tail -n 1; }
 
+has_backup_after() { # BACKUP
+  unit_is etcd-backup ActiveState inactive && [[ $(newest_backup) > $1 ]]
+}
+
+backs_up_revocations() {
+  local daily before name
+  systemctl --quiet enable --now etcd-backup.timer
+  systemctl start etcd-backup
+  daily=$(find /var/backups/etcd-daily -name 'etcd-*Z.db' | sort)
+  for name in one two; do
+    before=$(newest_backup)
+    etcd cert issue client $name >/dev/null
+    etcd cert revoke $name >/dev/null
+    eventually has_backup_after "$before"
+  done
+  [ "$(find /var/backups/etcd-daily -name 'etcd-*Z.db' | sort | head -n -1)" = "$daily" ]
+  ok "each revocation is backed up at once, in one further snapshot"
+}
+
 is_archived_after() { # ARCHIVE MILLISECONDS
   [ "$(sed 's/.*"restorable":\([0-9]*\).*/\1/' "$1/active.json")" -gt "$2" ]
 }

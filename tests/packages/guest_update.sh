@@ -64,6 +64,7 @@ updates_by_yum() {
   printf '[base]\nname=base\nbaseurl=file:///srv/theirs\ngpgcheck=0\n' >/etc/yum.repos.d/base.repo
   cp /guest/blocks/repository /etc/yum.repos.d/etcd.repo
   updates_running_service rpm_version yum --quiet update
+  backs_up_revocations
   recovers_after_a_wipe
   closes_a_file_with_a_password
 }

@@ -131,6 +131,8 @@ pub(crate) fn retire(on: &Installation) -> Result<(), CommandError> {
         let installed = units.iter().copied().filter(|unit| on.has_unit(unit));
         run("systemctl", &[verb].into_iter().chain(installed).collect::<Vec<_>>())?;
     }
+    // The revocation of this machine starts a backup, which fails once the member is removed.
+    let _ = run("systemctl", &["reset-failed", "etcd-backup.service"]);
     Ok(())
 }
 

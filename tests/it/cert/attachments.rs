@@ -11,6 +11,7 @@ use etcd_snapshot::{Attachments, snapshot_file};
 use crate::cert::load::url;
 use crate::cert::machines::Machine;
 use crate::cert::{CertDir, collect};
+use crate::support::backup_unit;
 use crate::support::command::{CommandOutput, stdout_of, succeeds};
 use crate::support::home::Home;
 use crate::support::process::Process;
@@ -97,6 +98,36 @@ fn a_member_that_cannot_issue_gives_the_newest_trust_to_encrypted_backups_elsewh
     assert_eq!(files.len(), 1);
     let identities = Identities::read(&[home.path("identity")]).unwrap();
     assert!(is_current(&attached(&files[0].path(), &identities)));
+}
+
+#[test]
+fn the_backup_unit_saves_revocations_without_removing_a_daily_snapshot() {
+    let first = Machine::first();
+    let dir = first.certs.home.path("daily");
+    let back_up = || {
+        let mut unit = backup_unit::command(&dir);
+        unit.args(["--keep=1", "--max-disk-percent=0", "--endpoints", &url(first.at.0)]);
+        unit.args(first.certs.client_flags("admin")).env("ETCD_PKI_DIR", first.certs.path(""));
+        succeeds(&mut unit);
+        let paths = fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path());
+        let mut snapshots: Vec<_> = paths.filter(|path| path.extension().is_some()).collect();
+        snapshots.sort();
+        snapshots
+    };
+    let daily = back_up();
+    for name in ["one", "two"] {
+        first.etcd(&format!("cert issue client {name}")).good();
+        let certificate = first.certs.path(&format!("clients/{name}.crt"));
+        let serial = certificates_in(&certificate).remove(0).serial;
+        first.etcd(&format!("cert revoke {name}")).good();
+        let snapshots = back_up();
+        assert!(snapshots.len() == 2 && snapshots[0] == daily[0], "{snapshots:?}");
+        let newest = attached(&snapshots[1], &Identities::default());
+        assert!(revokes(&trust(&newest).unwrap(), &serial));
+    }
+    let next_day = back_up();
+    assert!(next_day.len() == 1 && next_day != daily, "{next_day:?}");
+    assert_eq!(fs::read_dir(&dir).unwrap().count(), 1);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use crate::support::cluster::address;
 use crate::support::process::Process;
 use crate::support::server::{Kind, Server};
 
-const UNITS: [&str; 14] = [
+const UNITS: [&str; 15] = [
     "etcd.service",
     SETUP,
     "etcd-pki.service",
@@ -26,6 +26,7 @@ const UNITS: [&str; 14] = [
     "etcd-backup.timer",
     "etcd-backup-first.timer",
     "etcd-backup-key.path",
+    "etcd-backup-trust.path",
     "etcd-discovery.service",
 ];
 const SETUP: &str = "etcd-setup@.service";

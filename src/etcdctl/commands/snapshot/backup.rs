@@ -10,16 +10,18 @@ use rustix::fs::statvfs;
 use tokio::time::timeout;
 use tonic::{Code, Response, Status};
 
+use super::additional::{Additional, Kind};
 use super::backup_service::{apply_variables, check_lasts, note_directory, note_policy};
 use super::earlier_backups::encrypt_in_place;
-use super::retention::{Disk, plan};
+use super::retention::{Disk, plan, plan_after_additional};
 use super::save::{remove_abandoned, save_until_signal};
+use super::trust_changes::TrustFiles;
 use crate::commands::command;
 use crate::global_flags::COMMAND_TIMEOUT;
 use crate::session::client_log::log;
 use crate::session::{Environment, Session, block_on, settings};
 use etcd_archive::names::Time;
-use etcd_base::args::{Flag, Parsed, flags};
+use etcd_base::args::{Flag, Parsed, Values, flags};
 use etcd_base::files::{self, Resolved};
 use etcd_base::types::go_formats::io_error;
 use etcd_command::Command;
@@ -95,6 +97,30 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
             "--keep must be at least 1, and --max-disk-percent at most 100",
         ));
     }
+    let target = Target { dir, usual: elsewhere.map(|_| named), keep, percent };
+    if !values.get(&SERVICE) {
+        return save(&target, Kind::Counted, values, environment).await;
+    }
+    let save_one = async |kind| save(&target, kind, &mut values.clone(), environment).await;
+    TrustFiles::of(environment).save_until_current(&target.dir, save_one).await
+}
+
+/// Where the backups go, and how many stay.
+struct Target<'a> {
+    dir: PathBuf,
+    /// The service's default directory, if `BACKUP_DIR` is set.
+    usual: Option<&'a Path>,
+    keep: usize,
+    percent: u64,
+}
+
+async fn save(
+    target: &Target<'_>,
+    kind: Kind,
+    values: &mut Values,
+    environment: &Environment,
+) -> Result<(), Failure> {
+    let dir = &target.dir;
     let chosen = recipients(values)?;
     let mut session = Session::open_without_timeout(values, environment).await?;
     if let [first, _, ..] = session.endpoints() {
@@ -106,7 +132,8 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let must_encrypt = at_rest != AtRest::Plaintext && !values.get(&PLAINTEXT);
     let recipients = if must_encrypt && chosen.is_empty() { of_member(&at_rest)? } else { chosen };
     let path = dir.join(file_name(Time::now(), !recipients.is_empty()));
-    let mut backups = Backups::beside(&path, keep, percent).map_err(|it| unusable(&dir, &it))?;
+    let mut backups =
+        Backups::beside(&path, kind, target).map_err(|error| unusable(dir, &error))?;
     let mut admit =
         |remaining| {
             backups.admit(remaining).map_err(|why| format!(
@@ -118,11 +145,11 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         };
     save_until_signal(&session, &path, &recipients, &mut admit).await.map_err(advise_login)?;
     show(format!("Snapshot saved at {}\n", path.display()).as_bytes())?;
-    if elsewhere.is_some() {
-        note_directory(named, &dir);
+    if let Some(usual) = target.usual {
+        note_directory(usual, dir);
     }
     record(&session, &path, limit).await;
-    backups.remove_after(backups.kept).map_err(|error| unusable(&dir, &error))?;
+    backups.finish(&path).map_err(|error| unusable(dir, &error))?;
     if must_encrypt {
         for (earlier, _) in &backups.old {
             encrypt_in_place(earlier, &recipients)?;
@@ -210,8 +237,13 @@ async fn record(session: &Session, path: &Path, limit: Duration) {
 /// A directory of backups while one is added.
 struct Backups {
     dir: Resolved,
-    /// With their sizes, newest first.
+    /// The kind of the new one.
+    kind: Kind,
+    /// Those that count, with their sizes, newest first.
     old: Vec<(PathBuf, u64)>,
+    /// The additional ones, which the new one replaces.
+    superseded: Vec<PathBuf>,
+    additional: Additional,
     /// How many of them stay in the end.
     kept: usize,
     percent: u64,
@@ -222,8 +254,10 @@ struct Backups {
 }
 
 impl Backups {
-    fn beside(new: &Path, keep: usize, percent: u64) -> io::Result<Self> {
+    fn beside(new: &Path, kind: Kind, target: &Target<'_>) -> io::Result<Self> {
+        let Target { keep, percent, .. } = *target;
         let dir = create(files::pinned(files::parent(new)))?;
+        let additional = Additional::read(dir.path());
         let now = new.file_name().and_then(|name| timestamp(name.to_str()?));
         // With a date in the future either clock may be wrong, so the file is not counted or removed.
         let is_backup = |name: &str| timestamp(name).is_some_and(|time| Some(time) <= now);
@@ -238,7 +272,33 @@ impl Backups {
             }
         }
         old.sort_by(|one, other| other.cmp(one));
-        Ok(Self { dir, old, kept: keep - 1, percent, size: None, checked_at: 0 })
+        let superseded = old.extract_if(.., |(path, _)| additional.has(path));
+        let superseded = superseded.map(|(path, _)| path).collect();
+        let kept = match kind {
+            Kind::Counted => keep - 1,
+            Kind::Additional => {
+                additional.announce(new)?;
+                old.len()
+            }
+        };
+        Ok(Self {
+            dir,
+            kind,
+            old,
+            superseded,
+            additional,
+            kept,
+            percent,
+            size: None,
+            checked_at: 0,
+        })
+    }
+
+    /// Removes the backups that the `new` one has made unnecessary.
+    fn finish(&mut self, new: &Path) -> io::Result<()> {
+        self.superseded.iter().try_for_each(fs::remove_file)?;
+        self.additional.keep_only((self.kind == Kind::Additional).then_some(new))?;
+        self.remove_after(self.kept)
     }
 
     /// Makes room before the first chunk, and fails later if that room is gone.
@@ -260,8 +320,16 @@ impl Backups {
         let size = *self
             .size
             .insert(remaining.saturating_add(remaining / OVERHEAD_DIVISOR + HEADER_BYTES));
+        if self.kind == Kind::Additional {
+            // A revocation may follow an attack, so no earlier backup is removed to make room.
+            return plan(&[], size, disk, self.percent).map(drop);
+        }
         let sizes: Vec<u64> = self.old.iter().map(|(_, size)| *size).collect();
-        let kept = plan(&sizes, size, disk, self.percent)?;
+        let kept = if self.superseded.is_empty() {
+            plan(&sizes, size, disk, self.percent)?
+        } else {
+            plan_after_additional(&sizes, size, disk, self.percent)?
+        };
         if kept.after < self.kept.min(sizes.len()) {
             self.kept = kept.after;
             let count = (kept.after + 1).to_string();

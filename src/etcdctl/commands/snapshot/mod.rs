@@ -1,10 +1,12 @@
 //! The `snapshot` commands. `restore` and `status` run the code of `etcdutl`.
 
+mod additional;
 pub(super) mod backup;
 mod backup_service;
 mod earlier_backups;
 mod retention;
 pub(super) mod save;
+mod trust_changes;
 
 use std::path::Path;
 

@@ -59,6 +59,18 @@ pub(super) fn plan(old: &[u64], size: u64, disk: Disk, percent: u64) -> Result<K
     Ok(Kept { during, after })
 }
 
+/// Like [`plan`], where an additional backup is newer than the `old` ones. That is then the one that
+/// stays until the new one is whole, and it takes none of the share.
+pub(super) fn plan_after_additional(
+    old: &[u64],
+    size: u64,
+    disk: Disk,
+    percent: u64,
+) -> Result<Kept, String> {
+    let Kept { during, after } = plan(&[&[0], old].concat(), size, disk, percent)?;
+    Ok(Kept { during: during.saturating_sub(1), after: after.saturating_sub(1) })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -87,6 +99,16 @@ mod tests {
             outcomes[1 + usize::from(during < old.len())] += 1;
         }
         assert!(outcomes.iter().all(|count| *count > 1000), "{outcomes:?}");
+    }
+
+    #[test]
+    fn the_room_that_an_additional_backup_takes_does_not_stop_the_next_daily_one() {
+        let disk = Disk { total: 1000, free: 300 };
+        assert!(plan(&[100], 100, disk, 100).is_err());
+        assert_eq!(plan_after_additional(&[100], 100, disk, 100), Ok(Kept { during: 0, after: 0 }));
+        let disk = Disk { total: 1000, free: 500 };
+        let both = Ok(Kept { during: 2, after: 2 });
+        assert_eq!(plan_after_additional(&[100, 100], 100, disk, 30), both);
     }
 
     #[test]
