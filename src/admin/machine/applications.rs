@@ -39,8 +39,7 @@ pub(crate) const APPLICATIONS_DIR: Flag<String> = Flag::new(
 
 flags! { pub(crate) FLAGS + [APPLICATIONS_DIR];
     OWNER: String = "owner",
-        "User that runs the client application and will own --pki-dir. A timer renews the \
-         certificate.",
+        "User that runs the client application and will own --pki-dir.",
         placeholder("USER");
     ON_RENEW: String = "on-renew",
         "Shell command to run as root after each renewal of an application's client certificate.", placeholder("COMMAND");
@@ -53,6 +52,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 fn registry(args: &Args) -> Result<PathBuf, CommandError> {
     context::absolute(args.get(&APPLICATIONS_DIR).unwrap_or(DEFAULT_DIR))
+}
+
+/// Whether the command line has a flag of an application.
+pub(super) fn is_requested(args: &Args) -> bool {
+    FLAGS.iter().any(|flag| args.is_given(flag))
+}
+
+/// Whether the directory is, or lies in, that of a member. No application can have it.
+pub(super) fn is_members(layout: &Layout) -> bool {
+    layout.dir().starts_with(pki_files::DEFAULT_DIR)
+        || layout.has_ca()
+        || layout.pair(Purpose::Peer, "").certificate.exists()
 }
 
 /// An application, and the file that describes it.
@@ -69,19 +80,34 @@ impl Registration {
         layout: &Layout,
         args: &Args,
     ) -> Result<Option<Self>, CommandError> {
-        if !FLAGS.iter().any(|flag| args.is_given(flag)) {
+        if !is_requested(args) {
             return Ok(None);
         }
-        let dir = layout.dir();
-        let is_members = dir.starts_with(pki_files::DEFAULT_DIR)
-            || layout.has_ca()
-            || layout.pair(Purpose::Peer, "").certificate.exists();
-        if args.get(&PKI_DIR).is_none() || is_members {
+        if args.get(&PKI_DIR).is_none() || is_members(layout) {
             let hint = "an application needs a directory of its own; specify a new directory with \
                  --pki-dir";
             return Err(CommandError::Usage(hint.to_owned()));
         }
-        let given = context::owner(args.get(&OWNER))?;
+        Self::new(name, layout.dir(), context::owner(args.get(&OWNER))?, args).map(Some)
+    }
+
+    /// For a client that has its certificate already, which belongs to the owner of the directory.
+    pub(super) fn for_owner_of(
+        name: &str,
+        layout: &Layout,
+        args: &Args,
+    ) -> Result<Self, CommandError> {
+        let (_, before) = find(&registry(args)?, name, layout.dir())?;
+        let owner = Owner::of(layout.dir())?.filter(|_| before.is_none());
+        Self::new(name, layout.dir(), owner, args)
+    }
+
+    fn new(
+        name: &str,
+        dir: &Path,
+        given: Option<Owner>,
+        args: &Args,
+    ) -> Result<Self, CommandError> {
         let registry = registry(args)?;
         make_dir(&registry, 0o755, None)?;
         protected(&registry)?;
@@ -110,18 +136,15 @@ impl Registration {
                 ))
             },
         )?;
-        Ok(Some(registration))
+        Ok(registration)
     }
 
-    /// Whether the flags would register the application, or change its registration.
+    /// Whether the application is not registered as the flags say, or its timer is disabled.
     pub(crate) fn is_outdated(
         name: &str,
         layout: &Layout,
         args: &Args,
     ) -> Result<bool, CommandError> {
-        if !FLAGS.iter().any(|flag| args.is_given(flag)) {
-            return Ok(false);
-        }
         let registry = registry(args)?;
         let (_, Some(before)) = find(&registry, name, layout.dir())? else { return Ok(true) };
         let owner = context::owner(args.get(&OWNER))?;

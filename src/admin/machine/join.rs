@@ -8,6 +8,7 @@ use crate::flags::{ADDRESS, KEY_TYPE, NOW, SAN};
 use crate::handler::{command, perform_as};
 use crate::machine::Machine;
 use crate::machine::applications::{self, Registration};
+use crate::machine::client_renewal::ClientRenewal;
 use crate::machine::enrolment::{Enrolment, NewKeys, Root, other_root};
 use crate::machine::joined::{Joined, certificate_problem, kept};
 use crate::machine::local_member::CONFIG_FILE;
@@ -21,7 +22,7 @@ use etcd_base::types::url::Url;
 use etcd_command::Command;
 use etcd_command::guard::{ACCEPT_LOSS, DRY_RUN, Harm, Plan, YES};
 use etcd_config::MemberFile;
-use etcd_installation::{Advice, CertTask};
+use etcd_installation::CertTask;
 use etcd_pki::certs::{CertificateRole, Layout, Purpose, Step};
 use etcd_pki::issuer::{Role, Token};
 
@@ -83,7 +84,8 @@ another cluster must first leave that cluster. A machine that has run as a singl
 needs --force, and if it holds keys, you must accept their loss. --dry-run does not call the
 issuer, so the token stays unused.
 
-A client that is not root gets its certificate in ~/.config/etcdctl/pki, where etcdctl finds and renews it.",
+A client that is not root gets its certificate in ~/.config/etcdctl/pki, where etcdctl finds and renews it.
+If root enrols a client, a timer of the package renews the certificate.",
     example: "join --now
 join --peer-url https://10.0.0.6:2380 --client-url https://10.0.0.6:2379
 join --pki-dir /etc/patroni/etcd --owner postgres --on-renew 'systemctl reload patroni'",
@@ -99,13 +101,11 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         None => token_input::entered()?,
     };
     match token.role {
-        Role::Member if applications::FLAGS.iter().any(|flag| args.is_given(flag)) => {
-            Err(CommandError::Usage(
-                "the token is for a member; an application needs a token created with --role \
+        Role::Member if applications::is_requested(args) => Err(CommandError::Usage(
+            "the token is for a member; an application needs a token created with --role \
                  application"
-                    .to_owned(),
-            ))
-        }
+                .to_owned(),
+        )),
         Role::Member => {
             context::restore_package_directories(args)?;
             if let Some(report) = takeover::run(Some(&token), args, context)? {
@@ -147,7 +147,7 @@ fn without_token(args: &Args, context: &Context) -> Result<Report, CommandError>
     args.warn_of(&[*FORCE], "without a token");
     let login = Login::read(&layout);
     let is_member = login.is_none() || layout.pair(Purpose::Peer, "").certificate.exists();
-    let is_application = applications::FLAGS.iter().any(|flag| args.is_given(flag));
+    let is_application = applications::is_requested(args);
     if args.on(&NOW) || (is_member && !is_application) {
         args.warn_of(applications::FLAGS, "on a member");
         let file = args.get(&CONFIG_FILE).or(args.get(&CONFIG_OUT));
@@ -234,7 +234,11 @@ fn keep_client(
     args: &Args,
     context: &Context,
 ) -> Result<Report, CommandError> {
-    let is_outdated = Registration::is_outdated(&login.name, layout, args)?;
+    let is_outdated = if applications::is_requested(args) {
+        Registration::is_outdated(&login.name, layout, args)?
+    } else {
+        ClientRenewal::of(&login.name, layout, args, context).is_outdated()?
+    };
     let mut plan = Plan::default();
     if is_outdated {
         plan.change(format!("register {:?} for automatic certificate renewal", login.name));
@@ -260,15 +264,11 @@ fn complete_client(
     context: &Context,
 ) -> Result<Report, CommandError> {
     let mut report = Report::default();
-    let service = super::service(context).ok().flatten();
-    let timer = service.and_then(|it| Advice::ScheduleRenewal.command(&it));
-    let renewal = match (registration, timer.filter(|_| context::is_default_dir(layout))) {
-        (Some(registration), _) => registration.complete(&mut steps, &mut report)?,
-        (None, Some(command)) => Some(format!("to renew the certificate automatically: {command}")),
-        (None, None) => Some(format!(
-            "without --owner, no timer renews the certificate; run daily: {}",
-            CertTask::Renew.command(layout.dir())
-        )),
+    let renewal = match registration {
+        Some(registration) => registration.complete(&mut steps, &mut report)?,
+        None => {
+            ClientRenewal::of(&login.name, layout, args, context).arrange(&mut steps, &mut report)
+        }
     };
     report.steps(&steps);
     report_client(login, layout, &mut report);

@@ -3,6 +3,7 @@
 
 pub(crate) mod applications;
 mod by_flags;
+mod client_renewal;
 mod clone;
 pub(crate) mod enrolment;
 pub(crate) mod join;

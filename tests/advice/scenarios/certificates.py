@@ -118,10 +118,17 @@ def overdue_application(cluster: HostCluster) -> None:
 
 @scenario("schedule-renewal", where=lambda setup: setup.is_packaged and setup.has_our_ca, is_final=True)
 def new_client(cluster: HostCluster) -> None:
-    """a machine joins as a client, and nothing renews its certificate yet"""
+    """a user other than root repeats a client's join, and the timer that root's join has enabled is off"""
     new = cluster.add_host("client")
     token = token_in(cluster.hosts[0].run("etcd cert token create --role client --name app"))
-    printed = new.run(f"etcd join {token}")
+    new.run(f"etcd join {token} && systemctl is-enabled etcd-renew.timer && systemctl is-active etcd-renew.timer")
+    token = token_in(cluster.hosts[0].run("etcd cert token create --role client --name job"))
+    new.run(f"etcd join {token} --pki-dir /etc/job && systemctl is-active etcd-applications.timer")
+    before = new.run("cat /etc/job/clients/job.crt")
+    new.run("etcd cert renew --applications --force")
+    require(new.run("cat /etc/job/clients/job.crt") != before, "the certificate in /etc/job is not renewed")
+    new.run("systemctl disable --now etcd-renew.timer")
+    printed = new.run("runuser -u etcd -- etcd join --if-needed")
     command = re.search(r"systemctl [^`\n]*", printed)
     require(command, f"no command has the certificate renewed: {printed}")
     cluster.kinds.add("schedule-renewal")
