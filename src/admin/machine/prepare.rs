@@ -41,8 +41,9 @@ server needs, the root certificate, and NAME.token for each member. Every machin
 `etcd join --token-file NAME.token --now`, in any order or all at once.
 
 The first member's token holds the keys of the issuing CAs, so keep it out of cloud-init user
-data. Each remaining token works once, from its member's address, until it expires. Repeating
-the command changes nothing.",
+data. `etcd join` removes the keys from the file that it has read; delete any other copy. Each
+remaining token works once, from its member's address, until it expires. Repeating the command
+changes nothing.",
     example: "prepare db1=10.0.0.5 db2=10.0.0.6 db3=10.0.0.7 --out cluster",
     flags: FLAGS,
     inherited: &[],

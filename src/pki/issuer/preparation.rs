@@ -50,12 +50,36 @@ pub fn prepare_tokens(
     }
     if let Some(first) = tokens.first_mut().and_then(|token| token.prepared.as_mut()) {
         first.others = others;
-        first.ca_files = cas
-            .iter()
-            .map(|file| proto::CaFile { name: file.name.clone(), text: file.text.to_string() })
-            .collect();
+        first.ca_files = encode(cas);
     }
     Ok(tokens)
+}
+
+fn encode(cas: &[CaFile]) -> Vec<proto::CaFile> {
+    let encode_one =
+        |file: &CaFile| proto::CaFile { name: file.name.clone(), text: file.text.to_string() };
+    cas.iter().map(encode_one).collect()
+}
+
+impl Token {
+    /// This prepared token, with `cas` instead of the CAs that it has.
+    #[must_use]
+    pub fn with_cas(&self, cas: &[CaFile]) -> Self {
+        let mut token = self.clone();
+        if let Some(prepared) = &mut token.prepared {
+            prepared.ca_files = encode(cas);
+        }
+        token
+    }
+
+    /// Whether this is the first of the prepared tokens, after its CAs were removed. Only that token
+    /// names its own machine as the issuer.
+    pub fn has_lost_cas(&self) -> bool {
+        self.prepared.as_ref().is_some_and(|prepared| {
+            let is_own = |issuer: &Url| issuer.host() == prepared.address;
+            prepared.ca_files.is_empty() && self.issuers.first().is_some_and(is_own)
+        })
+    }
 }
 
 /// The token of the machine that bootstraps a prepared cluster.
@@ -118,6 +142,22 @@ impl<'a> FirstToken<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_first_token_without_its_cas_differs_from_the_others() {
+        let cas = [CaFile { name: "ca/client-ca.key".to_owned(), text: "key".to_owned().into() }];
+        for host in ["192.0.2.1", "2001:db8::1", "db1.example.org"] {
+            let issuers = vec![Url::https(host, 2382)];
+            let issuer = IssuerAddress { issuers, root: vec![1; 32], generation: 0 };
+            let members = [("db1", host), ("db2", "192.0.2.2")];
+            let members = members.map(|(name, address)| (name.to_owned(), address.to_owned()));
+            let tokens = prepare_tokens(&cas, &issuer, &members, 7).unwrap();
+            let spent = Token::parse(&tokens[0].with_cas(&[]).to_text()).unwrap();
+            assert!(spent.has_lost_cas() && FirstToken::of(&spent).is_none(), "{host}");
+            assert!(!tokens.iter().any(Token::has_lost_cas), "{host}");
+            assert_eq!(spent.with_cas(&cas), tokens[0]);
+        }
+    }
 
     #[test]
     fn only_the_first_token_has_the_cas_and_the_others_work_from_their_address_alone() {

@@ -6,6 +6,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use etcd_pki::issuer::{FirstToken, Token};
+
 use crate::cert::issuers::has_file;
 use crate::cert::load::url;
 use crate::cert::machines::{Machine, assert_refused};
@@ -66,6 +68,12 @@ impl Workstation {
         CommandOutput::run(self.command(machine, "").envs(self.late.environment()))
     }
 
+    fn first_token_has_keys(&self) -> bool {
+        let text = fs::read_to_string(self.home.path("out/m1.token")).unwrap();
+        assert_eq!(text.lines().count(), 1);
+        FirstToken::of(&Token::parse(&text).unwrap()).is_some()
+    }
+
     /// Starts a join, and returns once it has printed `text`.
     fn begin(&self, machine: &Machine, text: &str) -> Process {
         let mut join = Process::start(&mut self.command(machine, ""));
@@ -110,11 +118,12 @@ fn reimage(machine: &mut Machine) {
 #[test]
 fn prepared_machines_form_one_cluster_and_never_a_second() {
     let (station, [mut first, mut second, mut third]) = Workstation::prepare(["m1", "m2", "m3"]);
+    let forgotten_copy = fs::read(station.home.path("out/m1.token")).unwrap();
     let mut of_second = station.begin(&second, "waiting for the issuer");
     let mut interrupted = station.begin(&first, "waiting for the other machines");
     of_second.wait_line("its call", |line| line.ends_with("waits for m3").then_some(()));
     interrupted.kill();
-    assert!(!has_file(&first, "ca"));
+    assert!(!has_file(&first, "ca") && station.first_token_has_keys());
     for machine in [&first, &second] {
         let settings = fs::read_to_string(machine.certs.home.path("etcd.conf.yml")).unwrap();
         assert!(settings.contains("initial-cluster-state: 'existing'"), "{settings}");
@@ -127,6 +136,7 @@ fn prepared_machines_form_one_cluster_and_never_a_second() {
         (&mut third, of_third),
     ]);
     let members = first.wait_for_voters(3);
+    assert!(!station.first_token_has_keys());
     third.ensure_put("k", "1");
     for machine in [&first, &second, &third] {
         machine.wait_for_value("k", "1");
@@ -144,6 +154,8 @@ fn prepared_machines_form_one_cluster_and_never_a_second() {
     assert_needs_token(&station.join(&twin, ""), "was used already");
 
     reimage(&mut first);
+    assert_needs_token(&station.join(&first, ""), "has bootstrapped its cluster already");
+    station.home.write("out/m1.token", forgotten_copy);
     assert_needs_token(&station.join(&first, ""), "the cluster exists already");
     for machine in [&mut second, &mut third] {
         machine.issuer.take().unwrap().kill();
@@ -184,7 +196,10 @@ fn a_single_machine_gives_up_what_it_ran_alone_only_with_consent_and_bootstraps_
         only.certs.read("ca.crt"),
         fs::read_to_string(station.home.path("out/ca.crt")).unwrap()
     );
+    assert!(!station.first_token_has_keys());
     assert_unchanged(station.join(&only, ""));
+    // Until the first start, a join with other settings bootstraps again, with this machine's CAs.
+    assert_eq!(station.join(&only, "--key-type=rsa").good().json()["changed"], true);
     only.start();
     only.ensure_put("k", "1");
     eventually("the member file", || fs::read(only.certs.path("member.json")).ok());

@@ -233,6 +233,7 @@ def run_the_role(lab: Lab) -> None:
     make_like_centos(lab[3])
     power_on(*hosts)
     form_by_role(lab)
+    require(not list(prepared.glob("*.token")), "the role has left tokens on the controller")
     lab.make_client(lab[3])
     lab[2].add_root_user("writer")
     lab[2].play("users")

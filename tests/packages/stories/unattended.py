@@ -89,6 +89,8 @@ def set_up_unattended(lab: Lab) -> None:
     power_on(*hosts)
     join_on_all_at_once(hosts, "true")
     is_set_up(*hosts)
+    spent = hosts[0].path("/root/etcd.token").stat().st_size
+    require(spent < 1000 < (prepared / "db1.token").stat().st_size, "the first token still has the CA keys")
     lab.make_client(lab[3])
     eventually(lab[1].has_voters, 3)
     before = state_of(*hosts)

@@ -9,6 +9,7 @@ mod registration;
 mod repair;
 mod repeated;
 mod sole_store;
+mod spent_token;
 
 use super::clone::{self, Original};
 use super::enrolment::{Enrolment, NewKeys, Root, other_root};

@@ -5,7 +5,7 @@ use std::net::{IpAddr, ToSocketAddrs as _, UdpSocket};
 
 use super::repair::check_stopped;
 use super::repeated::Membership;
-use super::{Member, first};
+use super::{Member, first, spent_token};
 use crate::args::Args;
 use crate::cert::context::{self, timestamp};
 use crate::error::CommandError;
@@ -47,19 +47,22 @@ impl Member<'_> {
         let is_known = self.is_named_by(token) || Joined::read(&layout).has(token);
         let has_data = self.has_data()?;
         let membership = is_known.then(|| self.membership()).transpose()?;
-        let report = match membership.filter(|it| has_data || !matches!(it, Membership::Lacking(_)))
-        {
-            Some(membership) => self.keep(membership)?,
-            None => self.enter(token, prepared)?,
-        };
-        if args.on(&DRY_RUN) || !Joined::read(&layout).is_empty() {
+        let mut report =
+            match membership.filter(|it| has_data || !matches!(it, Membership::Lacking(_))) {
+                Some(membership) => self.keep(membership)?,
+                None => self.enter(&spent_token::with_keys(token, &layout, context)?, prepared)?,
+            };
+        if args.on(&DRY_RUN) {
             return Ok(report);
         }
-        if args.on(&NOW) && unix_time().as_secs() < prepared.expires {
-            let config = Self::plan(Some(token.clone()), args, context)?.present;
-            await_voters(&config, prepared.size as usize, args)?;
+        if Joined::read(&layout).is_empty() {
+            if args.on(&NOW) && unix_time().as_secs() < prepared.expires {
+                let config = Self::plan(Some(token.clone()), args, context)?.present;
+                await_voters(&config, prepared.size as usize, args)?;
+            }
+            Joined::add(&layout, token)?;
         }
-        Joined::add(&layout, token)?;
+        spent_token::remove_keys(token, args, &mut report);
         Ok(report)
     }
 

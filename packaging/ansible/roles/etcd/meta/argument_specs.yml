@@ -13,7 +13,9 @@ argument_specs:
         description: The address of a member that joins later. By default it is the one from which it reaches the cluster.
         type: str
       etcd_prepared_dir:
-        description: The directory on the controller that C(etcd prepare) has written. Only a new cluster needs it.
+        description: >-
+          The directory on the controller that C(etcd prepare) has written. Only a new cluster needs it. The role deletes
+          each member's token there once the member serves.
         type: str
       etcd_repository:
         description: The URL above the repositories C(yum) and C(apt). If it is empty, the role adds no repository.

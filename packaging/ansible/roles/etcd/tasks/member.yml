@@ -96,3 +96,7 @@
       vars:
         _etcd_lists: >-
           {{ ansible_play_batch | intersect(_etcd_members) | map('extract', hostvars, ['_etcd_listed', 'stdout']) | list }}
+
+    - name: Delete the prepared token
+      ansible.builtin.include_tasks: spent.yml
+      when: etcd_prepared_dir | length > 0
