@@ -249,7 +249,13 @@ fn unusable(survey: &Survey, machine: &str, outage: Outage, awaits_keys: bool) -
         (Finding::new(Severity::Note, "issuer-waits", summary), "Once the CAs are replaced")
     } else {
         let summary = format!("The issuer on {machine} is running, but members cannot use it.");
-        let finding = Finding::new(Severity::Warning, "issuer-down", summary);
+        let mut finding = Finding::new(Severity::Warning, "issuer-down", summary);
+        if survey.members.iter().all(|member| member.name != machine) {
+            finding = finding.advice(
+                "An issuer stops signing when its member is removed. If no other issuer is left, \
+                 bring that member back, or see `etcd cert recover --help`.",
+            );
+        }
         let text = "If the issuer has just started, wait ten seconds. Otherwise, look \
             for the cause in the members' logs.";
         (finding.advice(text), "If the CAs were replaced")
