@@ -216,14 +216,14 @@ async fn encrypt(
             ..Rejected::new("source", error)
         })?;
     }
-    let accepted = || Accepted::of(tls.get_ref().1.peer_certificates(), Purpose::Client);
+    let accepted = Accepted::of(tls.get_ref().1.peer_certificates(), Purpose::Client);
     let admission = match &certificate {
         None => credentials.transition().map(|_| Admission::unverified("without a certificate")),
         Some(old) if peer.voucher == Voucher::OldCa => Some(Admission::OldWay(Box::new(OldWay {
             words: format!("with the old certificate {:?}", old.name()),
-            certificates: accepted().map(|accepted| (accepted, begun)),
+            certificates: accepted.map(|accepted| (accepted, begun)),
         }))),
-        Some(_) => accepted().map(|accepted| Admission::Certificates(accepted, begun)),
+        Some(_) => accepted.map(|accepted| Admission::Certificates(accepted, begun)),
     };
     if peer.voucher == Voucher::OldCa && !credentials.passes_on_old_certificates() {
         certificate = None;
