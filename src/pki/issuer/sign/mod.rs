@@ -72,6 +72,13 @@ fn check_not_overtaken(
     )))
 }
 
+/// Refuses a client's token with a privileged name, unless its record has the role for that.
+fn check_name_fits_role(token: &Record) -> Result<(), Refusal> {
+    let Some(role) = token.certificate_role() else { return Ok(()) };
+    check_client_name(&token.name, role)
+        .map_err(|error| Refusal::Request(format!("a new token is needed: {error}")))
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct CsrSigner {
     pub(super) layout: Layout,
@@ -119,10 +126,7 @@ impl CsrSigner {
             return Err(Refusal::Denied(text.to_owned()));
         }
         record.check_source(from).map_err(Refusal::Denied)?;
-        if let Some(role) = record.certificate_role() {
-            check_client_name(&record.name, role)
-                .map_err(|error| Refusal::Request(format!("a new token is needed: {error}")))?;
-        }
+        check_name_fits_role(&record)?;
         let wanted = wanted(request, &record)?;
         for (_, request) in &wanted {
             if pki.has_revoked(request.public())? {
