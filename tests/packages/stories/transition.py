@@ -18,6 +18,8 @@ from setups import OPENSSL_CA, token_in
 OLD_CA = "--cacert /etc/etcd/ssl/ca.crt --cert /etc/etcd/ssl/writer.crt --key /etc/etcd/ssl/writer.key"
 ADMIN = "/etc/etcd/pki/clients/admin.crt"
 LOAD_BALANCER = "etcd.example.org"
+# The package's sandbox hides this directory.
+IN_A_HOME = "/home/ops/ssl"
 # A setting that no default of ours has.
 OWN_SETTING = "max-txn-ops"
 OTHER_UNIT = """[Service]
@@ -354,10 +356,10 @@ def issue_old_certificate(name: str, end: float) -> None:
         -startdate 20200101000000Z -enddate {until}""")
 
 
-def give_old_certificate(host: Machine) -> None:
+def give_old_certificate(host: Machine, directory: str = "/etc/etcd/ssl") -> None:
     """The members' settings name the files of the writer, whose own copies stay on the workstation."""
     for ending in ("crt", "key"):
-        host.write(f"/etc/etcd/ssl/writer.{ending}", (CLIENT / f"member.{ending}").read_text())
+        host.write(f"{directory}/writer.{ending}", (CLIENT / f"member.{ending}").read_text())
 
 
 @chapter
@@ -477,14 +479,27 @@ def denies_the_old_admin(lab: Lab) -> None:
         require(db1.ask("user list") == users, f"`{command}` has changed the users")
 
 
+@chapter
+def follows_a_renewal_behind_the_sandbox(host: Machine) -> None:
+    end = time.time() + 400 * 86400
+    issue_old_certificate("etcd", end)
+    give_old_certificate(host, IN_A_HOME)
+    date = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(end))
+    eventually(host.run, f"etcd cert transition status | grep -F '{IN_A_HOME}/writer.crt expires at {date}'")
+
+
 def secure_without_key(lab: Lab) -> None:
     debian_cluster_with_own_ca(lab)
+    lab[3].run(f"""install -d -m 755 /home/ops && cp -a /etc/etcd/ssl {IN_A_HOME} &&
+        sed -i 's|/etc/etcd/ssl|{IN_A_HOME}|' /etc/default/etcd && systemctl restart etcd""")
+    lab.wait_until_whole()
     denies_the_old_admin(lab)
     old_tls = lab.tls
     lab.writer.take_pause()
     lab[1].run("etcd init --name db1 --address 10.0.0.5 --now")
     for number in (2, 3):
         join(lab, lab[number])
+    follows_a_renewal_behind_the_sandbox(lab[3])
     has_kept_writing(lab)
     users = lab[1].ask("user list")
     ends_without_a_restart(lab, old_tls, 'with the old certificate "etcd"', "etcd")
