@@ -8,7 +8,7 @@ use x509_parser::parse_x509_certificate;
 
 use super::cas::ROOT_NAME;
 use super::recovery::to_pem;
-use super::{Phase, Pki, Side};
+use super::{Phase, Pki};
 use crate::certs::store::{New, certificates_in, write_all};
 use crate::certs::{Ca, CertError, CertificateInfo, Key, Leaf, Purpose, Validity, cas_above};
 use etcd_base::types::certificate::HOLDER_DOMAIN;
