@@ -101,7 +101,8 @@ impl<'a> ClientRenewal<'a> {
             Renewer::MachineTimer | Renewer::Operator => return Some(self.advice()),
         };
         arranged.unwrap_or_else(|error| {
-            report.warn(format!("the certificate is not renewed automatically: {error}"));
+            let why = error.message();
+            report.warn(format!("the certificate is not renewed automatically: {why}"));
             Some(self.advice())
         })
     }
