@@ -70,7 +70,10 @@ fn mutual_tls_is_spoken_with_files_flags_and_variables() {
     let distrusting = ["--cacert", &stranger, "--command-timeout=3s", "get", "k"];
     let distrusting = ended(&server, &distrusting);
     assert_eq!(distrusting.code, Some(1));
-    assert!(distrusting.stderr.contains("UnknownIssuer"), "the cause is reported: {distrusting:?}");
+    assert!(
+        distrusting.stderr.contains("unknown authority"),
+        "the cause is reported: {distrusting:?}"
+    );
     assert!(distrusting.stderr.ends_with("Error: context deadline exceeded\n"), "{distrusting:?}");
     let health = ended(&server, &[&pair[..], &["endpoint", "health"]].concat());
     assert_eq!(health.code, Some(0), "{health:?}");

@@ -30,7 +30,7 @@ pub(crate) fn chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsErro
 fn read_certificates(
     what: &'static str,
     path: &Path,
-    decode: fn(&[u8]) -> Result<Vec<Vec<u8>>, PemError>,
+    decode: impl FnOnce(&[u8]) -> Result<Vec<Vec<u8>>, PemError>,
 ) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let text = read_text(what, path)?;
     let to_error = |detail: String| TlsError::Content { what, path: path.to_owned(), detail };
