@@ -171,8 +171,11 @@ impl Roster {
         self.last.lock().clone()
     }
 
-    /// The present members; none if no quorum responds.
+    /// The present members; none if no quorum responds, or if no machine can have been removed.
     pub(super) async fn current(&self) -> Result<Vec<Member>, IssuerError> {
+        if !self.knows_other_machines()? {
+            return Ok(Vec::new());
+        }
         let members = look(&self.layout, &self.cluster).await?;
         self.last.lock().clone_from(&members);
         Ok(members)
@@ -186,9 +189,7 @@ impl Roster {
     }
 
     async fn check(&self) -> Result<Option<Removed>, IssuerError> {
-        if self.knows_other_machines()? {
-            self.current().await?;
-        }
+        self.current().await?;
         Ok(removal(&self.layout)?)
     }
 

@@ -22,7 +22,7 @@ use super::{
     AllIssuers, Holdings, IssuerError, OtherIssuers, admin_text, dismiss, dismissal_text,
     leave_text, removal,
 };
-use crate::certs::CertificateInfo;
+use crate::certs::{CertificateInfo, member_mark};
 use etcd_audit::AuditLog;
 use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
 use etcd_base::types::hosts::site;
@@ -102,7 +102,9 @@ impl Service {
     async fn check_not_removed(&self, from: &Caller, info: CertificateInfo) -> Result<(), Status> {
         let members = self.roster.current().await.map_err(|error| self.fail(from, error))?;
         self.check_own_member(from)?;
-        if members.is_empty() {
+        // Only an unlisted name is worth reading all records.
+        let is_listed = members.iter().any(|member| info.is_of_member(&member_mark(&member.name)));
+        if members.is_empty() || is_listed {
             return Ok(());
         }
         let check = move |signer: &CsrSigner, _: &str| {
