@@ -107,7 +107,7 @@ impl OldTls {
         let mut peer = used(&old.config.peer_tls, Side::Peer, has_tls_peers);
         peer.client_cert_auth = peer.verifies_callers();
         for tls in [&client, &peer] {
-            Material::load(tls, &TlsLimits::default()).map_err(unusable)?;
+            Material::load(tls, &TlsLimits::default()).map_err(|error| unusable(&error))?;
         }
         Ok(Self { client, peer })
     }
@@ -119,11 +119,11 @@ impl OldTls {
     ) -> Result<BTreeSet<OldExpiry>, CommandError> {
         let files = self.client.certificate_files().chain(self.peer.certificate_files());
         let expiries = files.chain(given_ca).filter_map(|file| old_expiry(file).transpose());
-        expiries.collect::<Result<_, _>>().map_err(unusable)
+        expiries.collect::<Result<_, _>>().map_err(|error| unusable(&error))
     }
 }
 
-fn unusable(error: TlsError) -> CommandError {
+fn unusable(error: &TlsError) -> CommandError {
     CommandError::Failed(format!(
         "one of the member's TLS files cannot be used, so nothing was changed: {error}"
     ))
