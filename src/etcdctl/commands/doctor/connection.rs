@@ -71,6 +71,7 @@ fn least_role(task: &ClientTask) -> CertificateRole {
         // The method `Alarm` also lists the alarms, which needs less.
         ClientTask::DisarmAlarms => CertificateRole::Application,
         ClientTask::EnableAuthentication => Method::AuthEnable.least_role(),
+        ClientTask::AddMember { .. } => Method::MemberAdd.least_role(),
         ClientTask::RemoveMember { .. } => Method::MemberRemove.least_role(),
         ClientTask::ListMembers => Method::MemberList.least_role(),
         ClientTask::ShowLoad => Method::Activity.least_role(),
