@@ -81,9 +81,8 @@ pub(super) async fn start(
 ) -> Result<Running, ServerError> {
     let registry = registry(config);
     let reporter = StatusReporter::start(Arc::clone(notifier), supervisor);
-    let old_copies = OldCopies::open(config, &registry);
     let opened = open(config, &registry, &reporter, inherited, supervisor).await?;
-    let Opened { stores, mut bound, entry, pod, access, audit, backup_key } = opened;
+    let Opened { stores, mut bound, entry, pod, access, audit, backup_key, old_copies } = opened;
     let Stores { mut data_dir, space, wal, recovered, machine, reader, compacts_near_quota } =
         stores;
     let config = &conversion::settings(config, entry.joins_3_3);
@@ -133,8 +132,7 @@ pub(super) async fn start(
     // changed while this member was down.
     let credentials = certificates::start(&bound, config, &node, &reporter, &registry, supervisor);
     let go_log = pending.as_ref().map(|pending| pending.log_end(identity));
-    let transition =
-        old_copies.and_then(|copies| InTransition::start(config, &bound, copies, supervisor));
+    let transition = InTransition::start(config, &bound, old_copies, supervisor);
     let progress = transition.as_ref().map(|it| it.router(&backend)).unwrap_or_default();
     serve_before_quorum(
         &mut bound,
@@ -242,6 +240,7 @@ struct Opened {
     access: Authenticators,
     audit: Option<AuditLog>,
     backup_key: Option<BackupKey>,
+    old_copies: Option<OldCopies>,
 }
 
 async fn open(
@@ -259,6 +258,7 @@ async fn open(
     hardening::apply_modes(config)?;
     // A second process on the directory would also find the ports taken, which says less.
     datadir::check_is_free(&config.member.data_dir, config.member.wal_dir.as_deref())?;
+    let old_copies = OldCopies::open(config, registry);
     let bound = listeners::bind(config, registry, inherited).await?;
     let audit = AuditLog::start(&config.audit, &config.member.name, registry, supervisor)?;
     if let Some(log) = audit.clone() {
@@ -272,7 +272,7 @@ async fn open(
         feature = "tools" => super::backup_key::load(config, &keys),
         _ => None,
     };
-    Ok(Opened { stores, bound, entry, pod, access, audit, backup_key })
+    Ok(Opened { stores, bound, entry, pod, access, audit, backup_key, old_copies })
 }
 
 /// Starts the peer and metrics listeners, which must work before there is a leader.

@@ -47,10 +47,11 @@ impl InTransition {
     pub(super) fn start(
         config: &Config,
         listeners: &Listeners,
-        copies: OldCopies,
+        copies: Option<OldCopies>,
         supervisor: &Supervisor,
     ) -> Option<Self> {
-        let pki_dir = config.pki_dir.clone().filter(|_| config.is_in_transition())?;
+        let copies = copies?;
+        let pki_dir = config.pki_dir.clone()?;
         let [client, peer] = listeners.credentials().try_into().ok()?;
         let since = OldWays::read(&pki_dir).ok()??.since;
         let counters = listeners.counters().clone();
