@@ -18,7 +18,7 @@ use etcd_config::{
     MemberFile, Tls,
 };
 use etcd_installation::{Installation, Starter};
-use etcd_net::transport::{Material, peer_faults};
+use etcd_net::transport::{Material, Port, peer_faults};
 use etcd_storage::datadir;
 use problems::{Problems, denials};
 
@@ -208,12 +208,18 @@ pub(super) fn certificates(config: &Config, errors: &mut Vec<String>, warnings: 
             "client",
             client.iter().chain(&member.listen_metrics_urls).any(|url| url.scheme.is_tls()),
             &config.client_tls,
+            Port::Client,
         ),
-        ("peer", member.listen_peer_urls.iter().any(|url| url.scheme.is_tls()), &config.peer_tls),
+        (
+            "peer",
+            member.listen_peer_urls.iter().any(|url| url.scheme.is_tls()),
+            &config.peer_tls,
+            Port::Peer,
+        ),
     ];
-    for (side, listens, tls) in sides {
+    for (side, listens, tls, port) in sides {
         if listens {
-            match open(tls, config) {
+            match open(tls, config, port) {
                 Ok(lines) => {
                     warnings.extend(lines.into_iter().map(|line| format!("{side}: {line}")))
                 }
@@ -236,8 +242,9 @@ fn peer_certificates(config: &Config, errors: &mut Vec<String>, warnings: &mut V
     list.extend(faults.iter().map(|fault| format!("peer: {fault}")));
 }
 
-fn open(tls: &Tls, config: &Config) -> Result<Vec<String>, String> {
-    let material = Material::load(tls, &config.tls).map_err(|reason| reason.to_string())?;
+fn open(tls: &Tls, config: &Config, port: Port) -> Result<Vec<String>, String> {
+    let material =
+        Material::for_port(tls, &config.tls, port).map_err(|reason| reason.to_string())?;
     let now = i64::try_from(unix_time().as_secs()).unwrap_or(i64::MAX);
     material.check_valid_at(now).map_err(|reason| reason.to_string())?;
     // With `--auto-tls` there is no certificate until the server generates one.

@@ -3,6 +3,9 @@
 /// The directory of the packaged service.
 pub const DEFAULT_DIR: &str = "/etc/etcd/pki";
 
+/// The root CA, which clients trust.
+pub const ROOT: &str = "ca.crt";
+
 /// The files of the client port or of the peer port.
 pub struct PortFiles {
     pub certificate: &'static str,

@@ -107,7 +107,7 @@ fn layout(config: &Config) -> Option<Layout> {
     for (side, tls) in [(Side::Client, &config.client_tls), (Side::Peer, &config.peer_tls)] {
         let own = layout.ca(side);
         let used = tls.trusted_ca_file.as_ref();
-        if used.is_some_and(|used| *used != own) {
+        if used.is_some_and(|used| *used != own && *used != layout.root()) {
             tracing::warn!(
                 trusted = %used.map(|path| path.display().to_string()).unwrap_or_default(),
                 expected = %own.display(),

@@ -58,7 +58,7 @@ pub use tls::credentials::{Credentials, Live};
 pub use tls::crl::{ListRefused, MAX_LIST_BYTES, RevocationList, Signed};
 pub use tls::file_expiry::Expiry;
 pub use tls::handshake_errors::CertificateAlert;
-pub use tls::material::Material;
+pub use tls::material::{Material, Port};
 pub use tls::old_clients::OldClients;
 pub use tls::old_files::{OldCopy, old_certificates, old_expiry};
 pub use tls::peer_address::check as check_source_address;

@@ -10,6 +10,8 @@ use etcd::types::clock::unix_time;
 
 use crate::cert::CertDir;
 use crate::cert::enrol::Addresses;
+use crate::cert::load::url;
+use crate::cert::who_can_do_what::request;
 use crate::support::cluster::address;
 use crate::support::process::Process;
 use crate::support::server::Kind;
@@ -132,4 +134,45 @@ fn three_members_from_one_directory_and_a_client_is_none_of_them() {
     members[0].wait_line("the reason", |line| {
         (line.contains("rejected connection") && line.contains("revoked")).then_some(())
     });
+}
+
+/// As in etcd's tutorials. The second member has only `ca.crt` and its own certificates.
+#[test]
+fn the_root_on_both_ports_admits_no_client_as_a_peer_and_no_revoked_client() {
+    let certs = CertDir::ready();
+    certs.run(&["issue", "client", "app"]).good();
+    let [first, second] = [(); 2].map(|()| (address::reserve(), address::reserve()));
+    let cluster = format!("m1={},m2={}", url(first.1), url(second.1));
+    let flags = [
+        "--trusted-ca-file=ca.crt",
+        "--peer-trusted-ca-file=ca.crt",
+        "--client-crl-file=",
+        "--peer-crl-file=",
+        "--peer-skip-client-san-verification",
+    ];
+    let host = address::host().to_string();
+    let mut members = [("m1", first), ("m2", second)].map(|(name, at)| {
+        certs.run(&["issue", "server", name, "--san", &host]).good();
+        certs.run(&["issue", "peer", name, "--san", &host]).good();
+        let dir = certs.path(&format!("nodes/{name}"));
+        if name == "m2" {
+            for file in ["client-ca.crt", "peer-ca.crt", "client.crl", "peer.crl"] {
+                std::fs::remove_file(dir.join(file)).unwrap();
+            }
+        }
+        member_with(&dir, name, at, &cluster, &flags.map(str::to_owned))
+    });
+    let admits = |at, pair| request(&certs, &url(at), Some(pair), "/version").is_some();
+    for ((client, peer), member) in [first, second].into_iter().zip(&mut members) {
+        eventually("a write", || put_as_admin(&certs, client));
+        assert!(admits(client, "clients/app") && admits(peer, "peer"));
+        assert!(!admits(peer, "clients/app") && !admits(peer, "clients/admin"));
+        member.wait_line("the reason", |line| line.contains("is from the client CA").then_some(()));
+    }
+    certs.run(&["revoke", "app"]).good();
+    for (client, _) in [first, second] {
+        eventually("the refusal", || (!admits(client, "clients/app")).then_some(()));
+        assert!(admits(client, "clients/admin"));
+    }
+    assert!(certs.path("nodes/m2/data/revocations/client.crl").exists());
 }

@@ -19,8 +19,8 @@ pub use self::holder::{
 };
 pub use self::inspect::{InvalidCertificate, member_mark, name_of};
 pub use self::role::{
-    CLIENT_CA_NAME, CertificateRole, PEER_CA_NAME, ROLE_DOMAIN, ROOT_CA_NAME, is_issuing_ca_name,
-    is_role_mark,
+    BuiltInCa, CLIENT_CA_NAME, CertificateRole, PEER_CA_NAME, ROLE_DOMAIN, ROOT_CA_NAME,
+    is_issuing_ca_name, is_role_mark,
 };
 use super::clock::rfc3339;
 use super::hosts::{SERVER_URI, name_matches};

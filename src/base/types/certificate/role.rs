@@ -67,9 +67,31 @@ pub fn is_role_mark(host: &str) -> bool {
     host.trim_end_matches('.').to_ascii_lowercase().ends_with(ROLE_DOMAIN)
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BuiltInCa {
+    Root,
+    Client,
+    Peer,
+}
+
+impl BuiltInCa {
+    /// The CA with this common name. In every release that name ends with eight hexadecimal digits,
+    /// so an operator's own "etcd root CA" is none of these.
+    pub fn named(name: &str) -> Option<Self> {
+        let (beginning, mark) = name.split_at_checked(name.len().checked_sub(8)?)?;
+        let kind = match beginning {
+            CLIENT_CA_NAME => Self::Client,
+            PEER_CA_NAME => Self::Peer,
+            _ if beginning.strip_suffix(' ') == Some(ROOT_CA_NAME) => Self::Root,
+            _ => return None,
+        };
+        mark.bytes().all(|digit| digit.is_ascii_hexdigit()).then_some(kind)
+    }
+}
+
 /// Whether this is the common name of a built-in CA that signs leaf certificates.
 pub fn is_issuing_ca_name(name: &str) -> bool {
-    name.starts_with(CLIENT_CA_NAME) || name.starts_with(PEER_CA_NAME)
+    matches!(BuiltInCa::named(name), Some(BuiltInCa::Client | BuiltInCa::Peer))
 }
 
 impl CertificateInfo {
@@ -119,7 +141,7 @@ mod tests {
     fn client(name: &str, names: &[String]) -> CertificateInfo {
         CertificateInfo {
             common_name: name.to_owned(),
-            issuer_name: format!("{CLIENT_CA_NAME}0a"),
+            issuer_name: format!("{CLIENT_CA_NAME}0a1b2c3d"),
             dns_names: names.to_vec(),
             hosts: names.to_vec(),
             connects: true,

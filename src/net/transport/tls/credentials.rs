@@ -5,6 +5,7 @@
 //! Files that fail validation never replace working credentials.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,12 +13,12 @@ use parking_lot::Mutex;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::sync::watch;
 
-use super::built_in::roots_beside;
+use super::built_in::BuiltInCas;
 use super::crl::{self, ListRefused, RevocationList, Signed};
 use super::distrust::{Connected, ConnectedGuard, Trust};
 use super::file_expiry::Expiry;
 use super::key_exchange::ServerConfigs;
-use super::material::Material;
+use super::material::{Material, Port};
 use super::old_clients::OldClients;
 use super::shared_list;
 use crate::transport::error::TlsError;
@@ -62,7 +63,7 @@ struct Inner {
     limits: TlsLimits,
     metrics: Metrics,
     recheck: Duration,
-    verifies_source: bool,
+    port: Port,
     live: watch::Sender<Live>,
     state: Mutex<FileState>,
     connected: Connected,
@@ -72,6 +73,8 @@ struct Inner {
 struct FileState {
     at: Instant,
     stamp: Stamp,
+    /// Names the files that the stamp covers besides the configured ones.
+    built_in: BuiltInCas,
     material: Material,
     /// The last error from reloading the TLS files, kept so that it is not logged every second.
     fault: Option<String>,
@@ -81,14 +84,13 @@ struct FileState {
 
 impl Credentials {
     pub fn open(tls: Tls, limits: TlsLimits, metrics: Metrics) -> Result<Self, TlsError> {
-        Self::open_with(tls, limits, metrics, RECHECK, false)
+        Self::open_with(tls, limits, metrics, RECHECK, Port::Client)
     }
 
     /// Like [`Self::open`], for the peer listener. As in etcd, a client's source address must match
     /// its certificate's SANs unless `tls` disables that check.
     pub fn open_for_peers(tls: Tls, limits: TlsLimits, metrics: Metrics) -> Result<Self, TlsError> {
-        let verifies_source = !tls.skip_client_san_verify;
-        Self::open_with(tls, limits, metrics, RECHECK, verifies_source)
+        Self::open_with(tls, limits, metrics, RECHECK, Port::Peer)
     }
 
     /// Like [`Self::open`], with another minimum time between checks of the TLS files.
@@ -98,7 +100,7 @@ impl Credentials {
         metrics: Metrics,
         recheck: Duration,
     ) -> Result<Self, TlsError> {
-        Self::open_with(tls, limits, metrics, recheck, false)
+        Self::open_with(tls, limits, metrics, recheck, Port::Client)
     }
 
     fn open_with(
@@ -106,32 +108,24 @@ impl Credentials {
         limits: TlsLimits,
         metrics: Metrics,
         recheck: Duration,
-        verifies_source: bool,
+        port: Port,
     ) -> Result<Self, TlsError> {
-        crl::share_kept(&tls);
+        let built_in = BuiltInCas::find(&tls);
+        crl::share_kept(&tls, &built_in);
         // Record the TLS files' metadata before reading them, so that a concurrent replacement is
         // seen at the next check for changes.
-        let stamp = stamp_of(&tls);
-        let material = Material::load(&tls, &limits)?;
+        let stamp = stamp_of(&tls, &built_in);
+        let material = Material::for_port(&tls, &limits, port)?;
         let live = publishable(&material, &tls, 1)?;
         announce(&material, &metrics);
         let at = Instant::now();
         let unwritten = Vec::new();
-        let state = Mutex::new(FileState { at, stamp, material, fault: None, unwritten });
+        let state = Mutex::new(FileState { at, stamp, built_in, material, fault: None, unwritten });
         let live = watch::Sender::new(live);
         let connected = Connected::default();
         let old_clients = OldClients::default();
-        let inner = Inner {
-            tls,
-            limits,
-            metrics,
-            recheck,
-            verifies_source,
-            live,
-            state,
-            connected,
-            old_clients,
-        };
+        let inner =
+            Inner { tls, limits, metrics, recheck, port, live, state, connected, old_clients };
         Ok(Self { inner: Arc::new(inner) })
     }
 
@@ -154,7 +148,12 @@ impl Credentials {
 
     /// Whether a client's source address must match its certificate's SANs.
     pub(crate) fn verifies_source(&self) -> bool {
-        self.inner.verifies_source
+        self.inner.port == Port::Peer && !self.inner.tls.skip_client_san_verify
+    }
+
+    /// The configured CRL file, followed by those of the trusted built-in CAs, which need not exist.
+    pub fn list_files(&self) -> Vec<PathBuf> {
+        shared_list::files_of(&self.inner.tls, &self.inner.state.lock().built_in)
     }
 
     /// Returns a receiver that is notified of every reload of the TLS files.
@@ -179,7 +178,7 @@ impl Credentials {
             return;
         }
         state.at = now;
-        let changed = stamp_of(&self.inner.tls) != state.stamp;
+        let changed = stamp_of(&self.inner.tls, &state.built_in) != state.stamp;
         if changed || state.fault.is_some() {
             // A failed reload of the TLS files is logged and counted by `replace`.
             let _ = self.replace(&mut state);
@@ -263,7 +262,8 @@ impl Credentials {
 
     fn replace(&self, state: &mut FileState) -> Result<(), TlsError> {
         let inner = &*self.inner;
-        state.stamp = stamp_of(&inner.tls);
+        state.built_in = BuiltInCas::find(&inner.tls);
+        state.stamp = stamp_of(&inner.tls, &state.built_in);
         let generation = inner.live.borrow().generation + 1;
         match self.load_checked(generation, &mut state.unwritten) {
             Ok((material, live)) => {
@@ -352,7 +352,7 @@ impl Credentials {
         unwritten: &mut Vec<RevocationList>,
     ) -> Result<(Material, Live), TlsError> {
         let inner = &*self.inner;
-        let loaded = Material::load(&inner.tls, &inner.limits)?;
+        let loaded = Material::for_port(&inner.tls, &inner.limits, inner.port)?;
         loaded.check_valid_at(unix_time().as_secs().cast_signed())?;
         // An older copy in place of the shared list must not take a revocation back.
         let enforced = self.live().lists;
@@ -370,10 +370,9 @@ impl Credentials {
     }
 }
 
-fn stamp_of(tls: &Tls) -> Stamp {
-    let roots = tls.trusted_ca_file.as_deref().map(roots_beside);
+fn stamp_of(tls: &Tls, built_in: &BuiltInCas) -> Stamp {
     let old = tls.old.iter().flat_map(|old| old.files());
-    Stamp::take(tls.files().chain(old).cloned().chain(shared_list::files_of(tls)).chain(roots))
+    Stamp::take(tls.files().chain(old).chain(&built_in.lists).chain(&built_in.sources))
 }
 
 fn publishable(material: &Material, tls: &Tls, generation: u64) -> Result<Live, TlsError> {

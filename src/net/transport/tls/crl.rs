@@ -14,6 +14,7 @@ use x509_parser::extensions::ParsedExtension;
 use x509_parser::prelude::FromDer;
 use x509_parser::revocation_list::CertificateRevocationList;
 
+use super::built_in::BuiltInCas;
 use super::{pem, shared_list};
 use crate::transport::error::TlsError;
 use etcd_base::files::{self, Access, Replacement};
@@ -266,14 +267,20 @@ pub(crate) struct Revocations {
     pub(crate) warnings: Vec<String>,
 }
 
-/// Loads the configured CRL file and the received CRLs that could not go into it. An unreadable file
-/// of those is only a warning, because the other members send them again.
-pub(crate) fn load(tls: &Tls) -> Result<Revocations, TlsError> {
+/// Loads the configured CRL file, those of the built-in CAs, and the received CRLs that could go into
+/// none. An unreadable file of the last is only a warning, because the other members send them again.
+pub(super) fn load(tls: &Tls, built_in: &BuiltInCas) -> Result<Revocations, TlsError> {
     let mut warnings = Vec::new();
-    let cas = cas(tls)?;
+    let cas = cas(tls, built_in)?;
     let mut lists = tls.crl_file.as_deref().map(read).transpose()?.unwrap_or_default();
-    let of_other_port = shared_list::files_of(tls).into_iter().skip(1).flat_map(|path| kept(&path));
-    lists.extend(of_other_port.filter(RevocationList::is_permanent));
+    let is_configured = |path: &Path| tls.crl_file.as_deref() == Some(path);
+    for path in built_in.lists.iter().filter(|path| path.exists() && !is_configured(path)) {
+        // A list that was copied without its issuing CA cannot be verified.
+        let is_copy = shared_list::cas_beside(path).is_empty();
+        let applies =
+            |list: &RevocationList| list.is_permanent && (is_copy || list.is_signed_by(&cas));
+        lists.extend(read(path)?.into_iter().filter(applies));
+    }
     if let Some(path) = tls.passed_crl_file.as_deref().filter(|path| path.exists()) {
         match read(path) {
             Ok(passed) => {
@@ -288,12 +295,14 @@ pub(crate) fn load(tls: &Tls) -> Result<Revocations, TlsError> {
 /// Merges the enforced CRLs with every newer one that a trusted CA signed, be it received but not
 /// yet stored (`unwritten`) or in any readable CRL file. This works even while other TLS files are
 /// invalid. `None` if there is no newer CRL.
-pub(crate) fn newer(
+pub(super) fn newer(
     tls: &Tls,
+    built_in: &BuiltInCas,
     in_use: &Signed,
     unwritten: &[RevocationList],
 ) -> Option<Revocations> {
-    let files = [&tls.crl_file, &tls.passed_crl_file].into_iter().flatten();
+    let shared = shared_list::files_of(tls, built_in);
+    let files = shared.iter().chain(&tls.passed_crl_file);
     // Unreadable CRL files are skipped here, because `load` reports them.
     let there = files.filter_map(|path| read(path).ok()).flatten().chain(unwritten.iter().cloned());
     let newer: Vec<_> = there.filter(|list| in_use.lacks(list)).collect();
@@ -322,15 +331,15 @@ fn in_force(lists: Vec<RevocationList>, cas: Vec<Vec<u8>>) -> Revocations {
     found
 }
 
-/// The CAs that may sign CRLs. Whoever trusts the root of a PKI directory needs its issuing CAs too.
-fn cas(tls: &Tls) -> Result<Vec<Vec<u8>>, TlsError> {
+/// The CAs that may sign CRLs. Whoever trusts a built-in root needs its issuing CAs too.
+fn cas(tls: &Tls, built_in: &BuiltInCas) -> Result<Vec<Vec<u8>>, TlsError> {
     let Some(path) = &tls.trusted_ca_file else { return Ok(Vec::new()) };
     let found = pem::certificates("trusted CA file", path)?;
     let mut cas: Vec<Vec<u8>> = found.iter().map(|der| der.to_vec()).collect();
-    let mut issuing: Vec<_> =
-        shared_list::files_of(tls).iter().flat_map(|path| shared_list::cas_beside(path)).collect();
-    issuing.retain(|ca| !cas.contains(ca));
-    cas.extend(issuing);
+    cas.extend(built_in.issuing.iter().map(|ca| ca.der.clone()));
+    let mut of_file = tls.crl_file.as_deref().map_or_default(shared_list::cas_beside);
+    of_file.retain(|ca| !cas.contains(ca));
+    cas.extend(of_file);
     Ok(cas)
 }
 
@@ -346,7 +355,8 @@ pub(crate) fn read(path: &Path) -> Result<Vec<RevocationList>, TlsError> {
 
 /// Validates a CRL received from another member or an issuer.
 pub(crate) fn check(tls: &Tls, in_use: &Signed, der: &[u8]) -> Result<RevocationList, ListRefused> {
-    if tls.crl_file.is_none() && tls.passed_crl_file.is_none() {
+    let has_file = tls.crl_file.is_some() || tls.passed_crl_file.is_some();
+    if !has_file && BuiltInCas::find(tls).lists.is_empty() {
         return Err(ListRefused::NotKept);
     }
     if der.len() > MAX_LIST_BYTES {
@@ -393,8 +403,8 @@ fn share(tls: &Tls, list: &RevocationList) -> io::Result<()> {
 }
 
 /// Moves the CRLs in the data directory to the machine's shared list, if that takes them.
-pub(crate) fn share_kept(tls: &Tls) {
-    let (Some(path), Ok(cas)) = (&tls.passed_crl_file, cas(tls)) else { return };
+pub(super) fn share_kept(tls: &Tls, built_in: &BuiltInCas) {
+    let (Some(path), Ok(cas)) = (&tls.passed_crl_file, cas(tls, built_in)) else { return };
     let trusted = kept(path).into_iter().filter(|list| list.is_signed_by(&cas));
     let results: Vec<_> = trusted.map(|list| share(tls, &list)).collect();
     if !results.is_empty() && results.iter().all(Result::is_ok) {

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use super::built_in::BuiltInCas;
 use super::pem;
 use crate::transport::error::TlsError;
 use etcd_base::types::certificate::{CertificateInfo, format_span};
@@ -107,8 +108,13 @@ pub(crate) fn of_cas(tls: &Tls) -> Result<Vec<Expiry>, TlsError> {
 }
 
 /// The expiry of the CRLs, given their earliest `nextUpdate`.
-pub(crate) fn of_lists(tls: &Tls, next_update: Option<i64>) -> Option<Expiry> {
-    let file = tls.crl_file.as_ref().or(tls.passed_crl_file.as_ref())?.clone();
+pub(super) fn of_lists(
+    tls: &Tls,
+    built_in: &BuiltInCas,
+    next_update: Option<i64>,
+) -> Option<Expiry> {
+    let shared = || built_in.lists.iter().find(|path| path.exists());
+    let file = tls.crl_file.as_ref().or_else(shared).or(tls.passed_crl_file.as_ref())?.clone();
     let kind = LISTS;
     let name = String::new();
     let not_after = next_update?;

@@ -12,7 +12,7 @@ use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, NamedGroup, ServerConfig, SupportedProtocolVersion};
 
-use super::built_in::BuiltInCas;
+use super::built_in::{BuiltInCas, Roles};
 use super::chain::{ChainVerifier, Roots, check_critical_extensions};
 use super::crl::{self, RevocationList, Revocations, Signed};
 use super::file_expiry;
@@ -33,15 +33,25 @@ use etcd_base::types::transition::Transition;
 /// The size of the session resumption cache, which is used only without client certificates.
 const RESUMABLE_SESSIONS: usize = 4096;
 
+/// The port of a member or a proxy. A member also dials its peers with the files of its peer port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Port {
+    Client,
+    Peer,
+}
+
 /// A consistent snapshot of all configured TLS files.
 #[derive(Clone, Debug)]
 pub struct Material {
+    /// `None` for a program that is only a client.
+    port: Option<Port>,
     pair: Option<Pair>,
     dialling_pair: Option<Pair>,
     trusted: Option<Arc<Roots>>,
     /// The subjects of the trusted CAs, for error messages.
     trusted_names: String,
     built_in: Arc<BuiltInCas>,
+    roles: Option<Arc<Roles>>,
     rules: Rules,
     lists: Arc<Signed>,
     provider: Arc<CryptoProvider>,
@@ -64,10 +74,10 @@ struct Old {
 }
 
 impl Old {
-    fn load(tls: &Tls, limits: &TlsLimits) -> Result<Arc<Self>, TlsError> {
+    fn load(tls: &Tls, limits: &TlsLimits, port: Option<Port>) -> Result<Arc<Self>, TlsError> {
         let stamp = Stamp::take(tls.files());
         let is_auto = tls.auto && tls.trusted_ca_file.is_none();
-        Ok(Arc::new(Self { material: Material::load(tls, limits)?, is_auto, stamp }))
+        Ok(Arc::new(Self { material: Material::load_with(tls, limits, port)?, is_auto, stamp }))
     }
 }
 
@@ -82,6 +92,16 @@ impl Material {
     /// Loads and validates the files of `tls`. All are optional; without a certificate only
     /// [`Self::server_config`] fails.
     pub fn load(tls: &Tls, limits: &TlsLimits) -> Result<Self, TlsError> {
+        Self::load_with(tls, limits, None)
+    }
+
+    /// Like [`Self::load`], with the rules of the built-in CAs: their roles and their CRLs count,
+    /// and no client passes for a member.
+    pub fn for_port(tls: &Tls, limits: &TlsLimits, port: Port) -> Result<Self, TlsError> {
+        Self::load_with(tls, limits, Some(port))
+    }
+
+    fn load_with(tls: &Tls, limits: &TlsLimits, port: Option<Port>) -> Result<Self, TlsError> {
         let versions = provider::versions(limits)?;
         let keys = [&tls.key_file, &tls.client_key_file].into_iter().flatten();
         let keys: Vec<_> = keys.map(|key| (key.clone(), loose_mode(key))).collect();
@@ -96,27 +116,29 @@ impl Material {
             None if tls.client_cert_auth => Some(system_roots::system()?),
             None => None,
         };
-        let Revocations { serials, next_update, signed, warnings } = crl::load(tls)?;
+        let built_in = port.map_or_default(|_| BuiltInCas::find(tls));
+        let Revocations { serials, next_update, signed, warnings } = crl::load(tls, &built_in)?;
         // The old files are deleted when the transition has ended.
         let old = tls.old.as_ref().filter(|_| Transition::of(&serials) != Some(Transition::Closed));
-        let old = old.map(|old| Old::load(old, limits));
-        let rules = load_rules(tls, serials)?;
+        let old = old.map(|old| Old::load(old, limits, port));
+        let rules = load_rules(tls, serials, port)?;
         let provider = provider::choose(limits);
         let leaves = [&pair, &dialling_pair].into_iter().flatten();
         let leaves = leaves.map(|pair| Expiry::of("certificate", &pair.path, &pair.info));
         let ends = leaves.chain(file_expiry::of_cas(tls)?);
-        let expiries = ends.chain(file_expiry::of_lists(tls, next_update)).collect();
+        let expiries = ends.chain(file_expiry::of_lists(tls, &built_in, next_update)).collect();
         let trusted_names = match &tls.trusted_ca_file {
             Some(path) => system_roots::names(path)?,
             None => "the system's CAs".to_owned(),
         };
-        let built_in = tls.trusted_ca_file.as_deref().map(BuiltInCas::load).transpose()?;
         let mut material = Self {
+            port,
             pair,
             dialling_pair,
             trusted,
             trusted_names,
-            built_in: Arc::new(built_in.unwrap_or_default()),
+            roles: built_in.roles(&provider).map(Arc::new),
+            built_in: Arc::new(built_in),
             rules,
             lists: signed.into(),
             provider,
@@ -134,10 +156,11 @@ impl Material {
     /// `None` if there are none.
     pub(crate) fn with_newer_lists(&self, tls: &Tls, unwritten: &[RevocationList]) -> Option<Self> {
         let Revocations { serials, next_update, signed, .. } =
-            crl::newer(tls, &self.lists, unwritten)?;
+            crl::newer(tls, &self.built_in, &self.lists, unwritten)?;
         let rules = Rules { revoked: Arc::new(serials), ..self.rules.clone() };
         let kept = self.expiries.iter().filter(|expiry| expiry.kind != file_expiry::LISTS).cloned();
-        let expiries = kept.chain(file_expiry::of_lists(tls, next_update)).collect();
+        let expiries =
+            kept.chain(file_expiry::of_lists(tls, &self.built_in, next_update)).collect();
         let lists = signed.into();
         let warnings = Vec::new();
         Some(Self { rules, lists, expiries, warnings, ..self.clone() })
@@ -150,7 +173,7 @@ impl Material {
         if self.old_until(Transition::Closed)?.stamp == Stamp::take(settings.files()) {
             return None;
         }
-        let old = Some(Old::load(settings, limits).ok()?);
+        let old = Some(Old::load(settings, limits, self.port).ok()?);
         Some(Self { old, warnings: Vec::new(), ..self.clone() })
     }
 
@@ -247,12 +270,12 @@ impl Material {
         provider::require_fips(config, ServerConfig::fips)
     }
 
-    fn client_verifier(&self) -> Option<Arc<ClientVerifier>> {
+    pub(super) fn client_verifier(&self) -> Option<Arc<ClientVerifier>> {
         let chain = self.verifier()?;
         let rules = self.rules.clone();
         let trusted = self.trusted_names.clone();
-        let built_in = Arc::clone(&self.built_in);
-        Some(Arc::new(ClientVerifier { chain, rules, built_in, trusted }))
+        let roles = self.roles.clone();
+        Some(Arc::new(ClientVerifier { chain, rules, roles, trusted }))
     }
 
     /// What the port used before a transition, unless that has reached `end`.
@@ -309,7 +332,10 @@ impl Material {
     }
 
     /// Checks the server's chain against the trusted CAs, then our [`Rules`].
-    fn server_verifier(&self, skip_verify: bool) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
+    pub(super) fn server_verifier(
+        &self,
+        skip_verify: bool,
+    ) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
         if skip_verify {
             return Ok(Arc::new(NoVerification(Arc::clone(&self.provider))));
         }
@@ -400,7 +426,11 @@ fn load_pair(
     Ok(Some(Pair { key: certified, info, path: cert.to_owned() }))
 }
 
-fn load_rules(tls: &Tls, revoked: BTreeSet<Vec<u8>>) -> Result<Rules, TlsError> {
+fn load_rules(
+    tls: &Tls,
+    revoked: BTreeSet<Vec<u8>>,
+    port: Option<Port>,
+) -> Result<Rules, TlsError> {
     let named = |list: &[String]| -> Vec<String> {
         list.iter().filter(|name| !name.is_empty()).cloned().collect()
     };
@@ -411,5 +441,6 @@ fn load_rules(tls: &Tls, revoked: BTreeSet<Vec<u8>>) -> Result<Rules, TlsError> 
         let hostname = allowed_hostname.join(",");
         return Err(TlsError::AllowedBoth { cn, hostname });
     }
-    Ok(Rules { allowed_cn, allowed_hostname, revoked: Arc::new(revoked) })
+    let is_for_peers = port == Some(Port::Peer);
+    Ok(Rules { allowed_cn, allowed_hostname, revoked: Arc::new(revoked), is_for_peers })
 }

@@ -2,8 +2,10 @@
 
 use std::path::Path;
 
+use super::chain::Refusal;
 use super::pem;
 use super::probe::{ChainError, verify_chain};
+use super::verify::is_of_client_ca;
 use etcd_base::types::certificate::CertificateInfo;
 use etcd_base::types::tls_settings::Tls;
 use etcd_base::types::url::Url;
@@ -69,6 +71,9 @@ impl<'a> Chain<'a> {
     /// Dates have warnings of their own.
     fn path_fault(&self, tls: &Tls, is_client: bool) -> Option<String> {
         let trusted = tls.trusted_ca_file.as_deref()?;
+        if is_of_client_ca(&self.leaf) {
+            return Some(Refusal::NotOfPeer.to_string());
+        }
         let cas = pem::certificates("trusted CA file", trusted).ok()?;
         let ders = self.ders.iter().map(Vec::as_slice).chain(cas.iter().map(AsRef::as_ref));
         let starts = ders.filter_map(|der| Some(CertificateInfo::parse(der).ok()?.not_before));

@@ -7,6 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use super::built_in::BuiltInCas;
 use super::crl::{RevocationList, identifier_of, to_pem, without_superseded};
 use etcd_base::files::{self, Access, FileText, Replacement, Resolved};
 use etcd_base::types::pem;
@@ -61,21 +62,16 @@ fn merged(path: &Path, added: &[RevocationList]) -> io::Result<Option<Vec<Revoca
     Ok((lists != held && !lists.is_empty()).then_some(lists))
 }
 
-/// The configured CRL file, followed by that of the other port if the directory's root is trusted,
-/// which admits the certificates of both ports.
-pub(super) fn files_of(tls: &Tls) -> Vec<PathBuf> {
-    let Some(own) = &tls.crl_file else { return Vec::new() };
-    let mut all = vec![own.clone()];
-    let of_ports = [CLIENT_PORT, PEER_PORT].map(|port| own.with_file_name(port.revocations));
-    if of_ports.contains(own) && tls.trusted_ca_file == Some(own.with_file_name("ca.crt")) {
-        all.extend(of_ports.into_iter().filter(|path| path != own));
-    }
-    all
+/// The configured CRL file, followed by those of the trusted built-in CAs, which need not exist.
+pub(super) fn files_of(tls: &Tls, built_in: &BuiltInCas) -> Vec<PathBuf> {
+    let shared = built_in.lists.iter().filter(|path| tls.crl_file.as_ref() != Some(path));
+    tls.crl_file.iter().chain(shared).cloned().collect()
 }
 
 /// The file into which `list` belongs. A link or a read-only file is left to whoever has put it there.
 pub(super) fn file_for(tls: &Tls, list: &RevocationList) -> Option<PathBuf> {
-    let path = files_of(tls).into_iter().find(|path| list.is_signed_by(&cas_beside(path)))?;
+    let files = files_of(tls, &BuiltInCas::find(tls));
+    let path = files.into_iter().find(|path| list.is_signed_by(&cas_beside(path)))?;
     let is_protected = fs::symlink_metadata(&path)
         .is_ok_and(|found| !found.is_file() || found.permissions().readonly());
     (list.is_permanent() && !is_protected).then_some(path)

@@ -12,10 +12,10 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
-use super::built_in::BuiltInCas;
-use super::chain::Normalized;
+use super::built_in::Roles;
+use super::chain::{Normalized, Refusal};
 use super::server_name::{is_for, original};
-use etcd_base::types::certificate::{CertificateInfo, CertificateRole};
+use etcd_base::types::certificate::{BuiltInCa, CertificateInfo, CertificateRole};
 use etcd_base::types::hex::hex;
 use etcd_base::types::hosts::SERVER_URI;
 
@@ -69,12 +69,17 @@ pub(crate) struct Rules {
     pub(crate) allowed_hostname: Vec<String>,
     /// Revoked serial numbers of any issuer; etcd compares only the serial number.
     pub(crate) revoked: Arc<BTreeSet<Vec<u8>>>,
+    /// Whether the other end must be a member. The built-in root also vouches for clients and servers.
+    pub(crate) is_for_peers: bool,
 }
 
 impl Rules {
     fn check(&self, presented: &[&CertificateDer<'_>]) -> Result<(), Error> {
         let Some(leaf) = presented.first() else { return Ok(()) };
         self.check_all_revoked(presented)?;
+        if self.is_for_peers && is_of_client_ca(&read(leaf)?) {
+            return Err(Refusal::NotOfPeer.into());
+        }
         if !self.allowed_cn.is_empty() {
             let name = read(leaf)?.common_name;
             if !self.allowed_cn.contains(&name) {
@@ -122,6 +127,11 @@ impl Rules {
     }
 }
 
+/// The name is proof in a verified chain, because the client CA may sign no other CA.
+pub(super) fn is_of_client_ca(leaf: &CertificateInfo) -> bool {
+    BuiltInCa::named(&leaf.issuer_name) == Some(BuiltInCa::Client)
+}
+
 fn read(certificate: &CertificateDer<'_>) -> Result<CertificateInfo, Error> {
     CertificateInfo::parse(certificate)
         .map_err(|_| Error::InvalidCertificate(CertificateError::BadEncoding))
@@ -166,7 +176,7 @@ pub(crate) use delegate_signature_checks;
 pub(crate) struct ClientVerifier {
     pub(crate) chain: Arc<dyn ClientCertVerifier>,
     pub(crate) rules: Rules,
-    pub(crate) built_in: Arc<BuiltInCas>,
+    pub(crate) roles: Option<Arc<Roles>>,
     /// The subjects of the trusted CAs, for error messages.
     pub(crate) trusted: String,
 }
@@ -218,7 +228,9 @@ impl ClientCertVerifier for ClientVerifier {
         }
         let presented: Vec<_> = std::iter::once(leaf).chain(intermediates).collect();
         self.rules.check(&presented)?;
-        note(|peer| peer.role = own.and_then(|own| self.built_in.role_of(&own, intermediates)));
+        if let (Some(roles), Some(own)) = (&self.roles, own) {
+            note(|peer| peer.role = roles.of(&own, intermediates, now));
+        }
         Ok(verified)
     }
 

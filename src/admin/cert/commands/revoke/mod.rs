@@ -27,12 +27,12 @@ use harms::Impact;
 
 pub(crate) static COMMAND: Command = Command {
     description: "\
-Puts one certificate, or all certificates with a name, on the revocation list of their CA, or of
-the CA that replaced it: client.crl (--client-crl-file) or peer.crl (--peer-crl-file). A server
-that uses the list rereads it when it changes, closes the connections of the certificate, and
-passes the list on to the other members of its cluster. Revoking a NAME revokes its tokens, its
-certificates from every issuer and, for a member, its admin certificate. If a client and a member
-share the name, only the client is revoked; `etcd leave` retires the member.
+Puts one certificate, or all certificates with a name, on the revocation list of their CA, or of the
+CA that replaced it: client.crl or peer.crl. A server that has the list beside its trusted CA file
+rereads it when it changes, closes the connections of the certificate, and passes the list on to the
+other members of its cluster. Revoking a NAME revokes its tokens, its certificates from every issuer
+and, for a member, its admin certificate. If a client and a member share the name, only the client
+is revoked; `etcd leave` retires the member.
 
 Revoking a FILE also revokes earlier and later renewals of the certificate. Revoking a SERIAL does
 not. If the holder keeps a valid certificate, the command names it and exits with 1, unless
@@ -278,12 +278,13 @@ fn next(layout: &Layout, steps: &[Step]) -> Vec<String> {
     }
     vec![
         format!(
-            "members whose --client-crl-file and --peer-crl-file point to {} will reject the \
-             certificate within a second, close its connections, and pass the revocation list on \
-             to the other members",
+            "members whose trusted CA files are beside {} will reject the certificate within a \
+             second, close its connections, and pass the revocation list on to the other members",
             lists.join(" and ")
         ),
-        "if no member on this machine uses these CRL files, copy them to a member".to_owned(),
+        "if no member on this machine uses these CRL files, copy them beside the trusted CA \
+         files of a member"
+            .to_owned(),
     ]
 }
 

@@ -60,6 +60,11 @@ pub(super) enum Refusal {
     Policy,
     #[error("malformed extension in the certificate chain")]
     Malformed,
+    #[error(
+        "the certificate is from the client CA, and members accept only certificates of the peer \
+         CA from each other; a member needs peer.crt as its --peer-cert-file"
+    )]
+    NotOfPeer,
 }
 
 impl From<Refusal> for Error {
