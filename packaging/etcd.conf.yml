@@ -206,6 +206,10 @@ discovery-config:
 # Timeout in milliseconds for a proxy to dial a member.
 #proxy-dial-timeout: 1000
 
+# Let a proxy serve clients without a certificate although its own certificate is from the built-in
+# CAs. Everybody who can reach the proxy then has its access.
+#proxy-insecure-allow-any-client: false
+
 # Name of the Kubernetes StatefulSet that runs this member; --name must be the pod's name. The
 # member then bootstraps, joins, rejoins and leaves the cluster automatically, without
 # --initial-cluster.
@@ -259,12 +263,16 @@ client-transport-security:
   #allowed-cn: []
   # Allowed SAN host names of client certificates.
   #allowed-hostname: []
+  # Path to a proxy's certificate for connections to members; --cert-file if empty.
+  #client-cert-file: ""
+  # Path to the private key of --client-cert-file.
+  #client-key-file: ""
   # Serve clients with a generated, self-signed certificate if none is given. Such a certificate
   # encrypts traffic but does not authenticate the server.
   #auto-tls: false
 
 ClientTLSInfo:
-  # Path to the revocation list (CRL) of client certificates.
+  # Path to the revocation list (CRL) of client certificates. The built-in CAs need no setting.
   #CRLFile: ""
 
 peer-transport-security:
@@ -290,7 +298,7 @@ peer-transport-security:
   #skip-client-san-verification: false
 
 PeerTLSInfo:
-  # Path to the revocation list (CRL) of peer certificates.
+  # Path to the revocation list (CRL) of peer certificates. The built-in CAs need no setting.
   #CRLFile: ""
 
 # Minimum TLS version: TLS1.2 or TLS1.3.

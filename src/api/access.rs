@@ -1,11 +1,20 @@
 //! Asks [`decide`] about the client of a request to this member.
 
+use std::sync::Arc;
+
 use tonic::Status;
 
+use crate::grpc::Reply;
 use crate::{Backend, errors};
 use etcd_base::types::access::{Holder, Permitted, Refused, decide};
 use etcd_base::types::certificate::{CertificateInfo, CertificateRole, member_mark};
 use etcd_net::transport::Identity;
+use etcd_proto::etcdserverpb::AlarmRequest;
+use etcd_proto::etcdserverpb::alarm_request::AlarmAction;
+
+/// A proxy that asks for the status of authentication with this metadata gets it back with the marks
+/// of the members' names, separated by commas, if the member has an [`OwnMachine`].
+pub const MACHINES_HEADER: &str = "x-etcd-rs-machines";
 
 /// Shows that certificates have the names of this cluster's members, so that one with another name
 /// belongs to a machine that has left. Where an operator has chosen the names, that does not follow.
@@ -71,6 +80,28 @@ impl Client<'_> {
         let role = self.connection?.role?;
         Some(Holder { role, is_forwarded: self.is_forwarded, has_left: self.has_left(backend) })
     }
+}
+
+/// To disarm an alarm is ordinary maintenance, but to raise one stops the other clients.
+pub fn role_for_alarm(request: &AlarmRequest) -> CertificateRole {
+    match AlarmAction::try_from(request.action) {
+        Ok(AlarmAction::Get) => CertificateRole::Monitor,
+        Ok(AlarmAction::Deactivate) => CertificateRole::Application,
+        Ok(AlarmAction::Activate) | Err(_) => CertificateRole::Administrator,
+    }
+}
+
+/// Adds [`MACHINES_HEADER`] to the response.
+pub(crate) fn name_machines_in(reply: Reply, backend: Arc<Backend>) -> Reply {
+    Box::pin(async move {
+        let mut response = reply.await;
+        let marks =
+            Vec::from_iter(backend.members().iter().map(|member| member_mark(&member.name)));
+        if let (Some(_), Ok(marks)) = (&backend.own_machine, marks.join(",").parse()) {
+            response.headers_mut().insert(MACHINES_HEADER, marks);
+        }
+        response
+    })
 }
 
 fn has_left(backend: &Backend, certificate: &CertificateInfo) -> bool {

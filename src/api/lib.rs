@@ -26,7 +26,7 @@ mod stall;
 mod tracer;
 mod whole_lines;
 
-pub use access::OwnMachine;
+pub use access::{MACHINES_HEADER, OwnMachine, role_for_alarm};
 pub use backend::{Backend, Health};
 pub use rate_limit::RateLimits;
 pub use service::Service;

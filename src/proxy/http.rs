@@ -85,29 +85,32 @@ fn page(text: String) -> Response {
     respond::with(StatusCode::OK, [(CONTENT_TYPE, kind)], text)
 }
 
-/// Reports healthy if a member serves a linearizable read, which takes a quorum.
 async fn health(State(state): State<HttpState>, method: Method) -> Response {
     if method != Method::GET {
         return respond::method_not_allowed();
     }
-    // No rate limit applies to a read of this key.
-    let request =
-        RangeRequest { key: "health".into(), count_only: true, ..RangeRequest::default() };
-    let mut kv = state.upstream.client().once().kv();
-    let error = match timeout(HEALTH_TIMEOUT, kv.range(request)).await {
-        Ok(Ok(_)) => None,
-        // A member checks permissions only after a quorum has confirmed its read index.
-        Ok(Err(status)) if is_refusal(status.code()) => None,
-        Ok(Err(status)) => Some(status.message().to_owned()),
-        Err(_) => Some("context deadline exceeded".to_owned()),
-    };
-    match error {
-        None => respond::bare_text(json!({ "health": "true", "reason": "" }).to_string()),
-        Some(reason) => {
+    match check_quorum(&state.upstream).await {
+        Ok(()) => respond::bare_text(json!({ "health": "true", "reason": "" }).to_string()),
+        Err(reason) => {
             tracing::warn!(error = reason, "the proxy's health check of the cluster failed");
             let report = json!({ "health": "false", "reason": format!("GET ERROR:{reason}") });
             respond::text(StatusCode::SERVICE_UNAVAILABLE, report.to_string())
         }
+    }
+}
+
+/// Passes if a member serves a linearizable read, which takes a quorum. The error says why none does.
+pub(super) async fn check_quorum(upstream: &Upstream) -> Result<(), String> {
+    // No rate limit applies to a read of this key.
+    let request =
+        RangeRequest { key: "health".into(), count_only: true, ..RangeRequest::default() };
+    let mut kv = upstream.client().once().kv();
+    match timeout(HEALTH_TIMEOUT, kv.range(request)).await {
+        Ok(Ok(_)) => Ok(()),
+        // A member checks permissions only after a quorum has confirmed its read index.
+        Ok(Err(status)) if is_refusal(status.code()) => Ok(()),
+        Ok(Err(status)) => Err(status.message().to_owned()),
+        Err(_) => Err("context deadline exceeded".to_owned()),
     }
 }
 

@@ -2,14 +2,18 @@
 //! [`tcp_gateway`].
 //!
 //! gRPC calls are forwarded unchanged (`services`) with the client's own auth token, so only the cluster
-//! checks permissions. Serializable ranges are served from a cache, and a user's watchers of a range
+//! checks a user's permissions. The role in a client's certificate is checked here (`access`).
+//! Serializable ranges are served from a cache, and a user's watchers of a range
 //! are coalesced into one upstream watcher. `namespace` rewrites keys, and `members` replaces the
 //! member list by the list of proxies.
 
+mod access;
 mod cache;
 pub mod command;
 mod failover;
+mod front;
 mod http;
+mod http_access;
 mod http_forwarder;
 mod kv;
 mod leasing;
@@ -34,9 +38,12 @@ mod watch;
 
 use std::sync::Arc;
 
-pub use revocations::with_default_list;
+pub use front::{Obstacle, OwnCertificate, Program, Unprotected};
 pub use settings::{Listening, Registration, Settings};
 
+use axum::middleware;
+
+use self::access::Access;
 use self::cache::Cache;
 use self::http_forwarder::HttpForwarder;
 use self::leasing::Leasing;
@@ -70,6 +77,8 @@ pub enum ProxyError {
     Tls(#[from] TlsError),
     #[error(transparent)]
     Bind(#[from] BindError),
+    #[error(transparent)]
+    Unprotected(#[from] Unprotected),
 }
 
 pub struct Proxy(Arc<Upstream>);
@@ -100,7 +109,11 @@ pub fn start(
             .is_readonly
             .then_some(settings.max_request_bytes.saturating_mul(JSON_BYTES)),
     });
-    let for_clients = http::router(&upstream, &registry, settings.pprof, forwarder);
+    let mut for_clients = http::router(&upstream, &registry, settings.pprof, forwarder);
+    if settings.tls.as_ref().is_some_and(Tls::verifies_callers) {
+        let access = Arc::clone(&services.0.access);
+        for_clients = for_clients.layer(middleware::from_fn_with_state(access, http_access::gate));
+    }
     // A metrics listener is seldom protected, so it forwards no requests and serves no profiles.
     let for_metrics = http::router(&upstream, &registry, false, None);
     let limits = serving.limits.with_reserve();
@@ -157,6 +170,7 @@ fn shared(
     });
     Shared {
         upstream: Arc::clone(upstream),
+        access: Arc::new(Access::new(Arc::clone(upstream))),
         leasing,
         is_readonly: settings.is_readonly,
         highest_revision: settings.ordering.then(HighestRevision::default),
@@ -192,12 +206,12 @@ fn serving(
             } else {
                 tls.clone()
             };
-            let credentials =
-                Credentials::open(tls.clone(), settings.tls_limits.clone(), metrics.clone())?;
-            revocations::keep_current(&tls, &credentials, supervisor);
+            let credentials = Credentials::open(tls, settings.tls_limits.clone(), metrics.clone())?;
+            revocations::keep_current(&credentials, supervisor);
             Some(credentials)
         }
     };
+    revocations::log(settings, credentials.as_ref());
     Ok(Serving {
         name: "client",
         credentials,

@@ -14,7 +14,7 @@ use tonic::{Code, Status};
 
 use super::upstream::{STREAM_WINDOW, StreamClient};
 use etcd_api::errors;
-use etcd_api::grpc::{Body, CALL_BYTES, Deadline, refuse, respond, trailers};
+use etcd_api::grpc::{Body, CALL_BYTES, refuse, respond, trailers};
 use etcd_net::transport::{Account, Charge, Full, Purpose, Refusal, Reserver, charged};
 
 /// The compression flag and the length that precede each gRPC message.
@@ -194,15 +194,18 @@ where
     }))
 }
 
-/// Ends a streaming response with `DeadlineExceeded` at the client's deadline.
-pub(super) fn until(deadline: Deadline, response: Response<Body>) -> Response<Body> {
+/// Ends a streaming response with the status of `ending`, such as the client's deadline.
+pub(super) fn until(
+    ending: impl Future<Output = Status> + Send + 'static,
+    response: Response<Body>,
+) -> Response<Body> {
     response.map(|body| {
         let Body::Stream(_) = body else { return body };
         let mut body = Some(body);
-        let mut passed = Box::pin(deadline.passed());
+        let mut ending = Box::pin(ending);
         body_from_fn(move |context| {
             let Some(open) = &mut body else { return Poll::Ready(None) };
-            let Poll::Ready(status) = passed.poll_unpin(context) else {
+            let Poll::Ready(status) = ending.poll_unpin(context) else {
                 return next_frame(open, context);
             };
             body = None;

@@ -1,41 +1,26 @@
 //! TLS ends at the proxy, so only its own revocation list keeps a revoked client out.
 
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
+use super::Settings;
 use etcd_base::tasks::{Stage, Supervisor};
 use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
 use etcd_cluster::renewal::TrustUpdater;
-use etcd_config::Tls;
 use etcd_net::transport::Credentials;
-use etcd_pki::certs::{Layout, Side};
+use etcd_pki::certs::Layout;
 use etcd_pki::issuer::{IssuerAddress, IssuerError};
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Adds the machine's shared list to settings that name none.
-pub fn with_default_list(tls: Tls) -> Tls {
-    let crl_file = tls.crl_file.clone().or_else(|| beside(tls.trusted_ca_file.as_deref()?));
-    Tls { crl_file, ..tls }
-}
-
-/// The clients' list in the PKI directory that `trusted` belongs to, if it can be read.
-fn beside(trusted: &Path) -> Option<PathBuf> {
-    let layout = Layout::around(trusted);
-    let cas = [layout.ca(Side::Client), layout.root()];
-    let is_of_clients = cas.iter().any(|ca| ca.file_name() == trusted.file_name());
-    let is_valid = is_of_clients && !layout.revocation_lists(Side::Client).is_empty();
-    is_valid.then(|| layout.revocations(Side::Client))
-}
-
 /// Starts the tasks that reload the list, which closes the connections of revoked clients, and that
 /// fetch it from the issuers, since no member may be running on this machine.
-pub(super) fn keep_current(tls: &Tls, credentials: &Credentials, supervisor: &Supervisor) {
-    let Some(path) = &tls.crl_file else { return };
+pub(super) fn keep_current(credentials: &Credentials, supervisor: &Supervisor) {
+    let files = credentials.list_files();
+    let Some(path) = files.first() else { return };
     let reloading = reload(credentials.clone());
     supervisor.spawn_until_stop("reload the revocation list", Stage::Maintenance, reloading);
     let following = follow_issuers(Layout::around(path), credentials.clone());
@@ -81,9 +66,14 @@ async fn poll(
 }
 
 /// Says at the start which list is in force.
-pub(super) fn log(towards_clients: Option<&Tls>, towards_members: Option<&Tls>) {
-    match towards_clients.filter(|tls| tls.verifies_callers()).map(|tls| &tls.crl_file) {
-        Some(Some(path)) if Layout::around(path).issuer().is_file() => tracing::info!(
+pub(super) fn log(settings: &Settings, credentials: Option<&Credentials>) {
+    let towards_members = settings.cluster.tls.as_ref();
+    let verifying = settings.tls.as_ref().filter(|tls| tls.verifies_callers()).and(credentials);
+    let list = |credentials: &Credentials| {
+        credentials.list_files().into_iter().find(|path| path.is_file())
+    };
+    match verifying.map(list) {
+        Some(Some(path)) if Layout::around(&path).issuer().is_file() => tracing::info!(
             "client-crl-file" = %path.display(),
             "the proxy rejects the client certificates in --client-crl-file, and updates that \
              file automatically from the certificate issuers"

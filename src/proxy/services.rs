@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::{BufMut, Bytes, BytesMut};
+use futures::future::BoxFuture;
 use http::{HeaderMap, Request, Response};
 use tonic::Status;
 
+use super::access::{Access, is_always_permitted, least_role_for_alarm, may_leave};
 use super::cache::Cache;
 use super::leasing::Leasing;
 use super::log::CallLog;
@@ -25,8 +27,9 @@ use etcd_api::grpc::{
 };
 use etcd_api::service;
 use etcd_base::tasks::Stop;
+use etcd_base::types::certificate::CertificateRole;
 use etcd_base::types::method::{Kind, Method};
-use etcd_net::transport::{Account, Charge, Memory, RequestBody};
+use etcd_net::transport::{Account, Charge, Identity, Memory, RequestBody};
 
 #[derive(Clone)]
 pub(super) struct Services(pub(super) Arc<Shared>);
@@ -34,6 +37,7 @@ pub(super) struct Services(pub(super) Arc<Shared>);
 /// The state shared by all gRPC calls through the proxy.
 pub(super) struct Shared {
     pub(super) upstream: Arc<Upstream>,
+    pub(super) access: Arc<Access>,
     pub(super) namespace: Namespace,
     pub(super) cache: Arc<Cache>,
     pub(super) hub: Arc<Hub>,
@@ -58,6 +62,8 @@ pub(super) struct Call {
     pub(super) frames: Frames<RequestBody>,
     pub(super) account: Account,
     pub(super) charge: Charge,
+    /// The client, if its role has to be checked. Boxed, so that the other calls do not grow.
+    restricted: Option<Box<Identity>>,
 }
 
 impl service::GrpcHandler for Services {
@@ -77,10 +83,18 @@ impl service::GrpcHandler for Services {
         };
         let mut frames =
             Frames::new(body, self.0.max_request_bytes, account.clone()).with_encoding(encoding);
+        let restricted = head
+            .extensions
+            .get::<Identity>()
+            .filter(|client| {
+                method == Method::Alarm || !is_always_permitted(client, method.least_role())
+            })
+            .map(|client| Box::new(client.clone()));
         // A small request arrives with its headers. A cache hit is then served without a timer or
         // any per-call state.
         let mut early = None;
         if method == Method::Range
+            && restricted.is_none()
             && let Poll::Ready(message) = frames.poll_only(&mut Context::from_waker(Waker::noop()))
         {
             early =
@@ -91,7 +105,8 @@ impl service::GrpcHandler for Services {
                 });
         }
         let shared = Arc::clone(&self.0);
-        let call = Call { shared, method, headers: head.headers, frames, account, charge };
+        let call =
+            Call { shared, method, headers: head.headers, frames, account, charge, restricted };
         Box::pin(async move {
             let logged = call.shared.logs_calls.then(|| CallLog::begin(method));
             let response = call.handle_in_time(early, deadline).await;
@@ -124,15 +139,33 @@ impl Call {
         deadline: Deadline,
     ) -> Result<Response<Body>, Status> {
         let is_limited_stream = deadline.is_set() && self.method.kind() != Kind::Unary;
-        tokio::select! {
+        let departure = self.departure();
+        let response = tokio::select! {
             // Poll the deadline first: the upstream call has the same deadline, and would report
             // `Unavailable`.
             biased;
             status = deadline.passed() => Err(status),
-            response = self.handle(early, deadline) => {
-                if is_limited_stream { Ok(response::until(deadline, response?)) } else { response }
-            }
-        }
+            response = self.handle(early, deadline) => response,
+        }?;
+        let response = match departure {
+            Some(departure) => response::until(departure, response),
+            None => response,
+        };
+        Ok(if is_limited_stream { response::until(deadline.passed(), response) } else { response })
+    }
+
+    /// For a stream of a member's machine: resolves when that member has left.
+    fn departure(&self) -> Option<BoxFuture<'static, Status>> {
+        let is_stream = self.method.kind() != Kind::Unary;
+        let client = self.restricted.as_deref().filter(|client| is_stream && may_leave(client))?;
+        let access = Arc::clone(&self.shared.access);
+        Some(Box::pin(access.departure(client.clone(), self.method.least_role())))
+    }
+
+    /// The check that the client has the role `needed`; `None` if the call needs no check.
+    fn check_role(&self, needed: CertificateRole) -> Option<BoxFuture<'_, Result<(), Status>>> {
+        let client = self.restricted.as_deref()?;
+        Some(Box::pin(self.shared.access.check(client, needed, Some(self.method))))
     }
 
     async fn handle(
@@ -140,6 +173,9 @@ impl Call {
         early: EarlyMessage,
         deadline: Deadline,
     ) -> Result<Response<Body>, Status> {
+        if let Some(check) = self.check_role(self.method.least_role()) {
+            check.await?;
+        }
         match self.method {
             Method::Watch => return Ok(watch::watch(self)),
             Method::LeaseKeepAlive if self.shared.is_readonly => return Err(readonly::refusal()),
@@ -153,6 +189,11 @@ impl Call {
             None => self.frames.only().await?,
         };
         deadline.check()?;
+        if self.method == Method::Alarm
+            && let Some(check) = self.check_role(least_role_for_alarm(&message))
+        {
+            check.await?;
+        }
         // The limit on operations per transaction is left to the cluster.
         self.frames.reserve_decoded(self.method, &message, usize::MAX).await?;
         if self.shared.is_readonly && readonly::changes(self.method, &message) {

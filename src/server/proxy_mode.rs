@@ -15,8 +15,10 @@ use etcd_cluster::startup::{
 use etcd_config::{Config, ProxyMode, Tls, initial_members};
 use etcd_lifecycle::{Step, decide};
 use etcd_net::client::Options;
-use etcd_net::transport::{Credentials, Inherited};
-use etcd_proxy::{self as proxy, Proxy, Settings};
+use etcd_net::transport::{Bound, Credentials, Inherited};
+use etcd_proxy::{
+    self as proxy, Listening, Obstacle, OwnCertificate, Program, Proxy, ProxyError, Settings,
+};
 use etcd_storage::proxy_dir::ProxyDir;
 
 /// The interval between attempts to reach the cluster, and the minimum refresh interval.
@@ -138,11 +140,28 @@ async fn start(
         }
     };
     tracing::info!(endpoints = members.client_urls.join(","), "endpoints found");
+    let mut settings = settings(config, tls, &members);
+    if !config.proxying.allows_any_client {
+        require_certificates(&mut settings, &listening)?;
+    }
     dir.remember(&members.peer_urls)?;
-    let settings = settings(config, tls.map(proxy::with_default_list), &members);
     let proxy = proxy::start(&settings, listening, supervisor)?;
     tracing::info!("ready to serve client requests");
     Ok(Running { proxy, dir, members, credentials })
+}
+
+/// A URL says whether it has TLS, so one without is refused instead of being changed.
+fn require_certificates(settings: &mut Settings, listening: &Listening) -> Result<(), ProxyError> {
+    let towards_members = settings.cluster.tls.as_ref();
+    let Some(own) = towards_members.and_then(|tls| OwnCertificate::of(tls, Program::Server)) else {
+        return Ok(());
+    };
+    let mut urls = listening.clients.iter().chain(&listening.http).flat_map(Bound::urls);
+    if let Some(url) = urls.find(|url| !url.scheme.is_tls()) {
+        return Err(own.refusal(Obstacle::Plaintext(url.to_string())).into());
+    }
+    settings.tls = settings.tls.take().map(|tls| own.protect(tls)).transpose()?;
+    Ok(())
 }
 
 fn parsed(urls: &[String]) -> Vec<Url> {
@@ -190,6 +209,8 @@ fn settings(config: &Config, tls: Option<Tls>, members: &ClusterUrls) -> Setting
     let own = Tls {
         cert_file: own.cert_file.clone(),
         key_file: own.key_file.clone(),
+        client_cert_file: own.client_cert_file.clone(),
+        client_key_file: own.client_key_file.clone(),
         trusted_ca_file: own.trusted_ca_file.clone(),
         ..Tls::default()
     };

@@ -7,6 +7,7 @@ use tonic::Status;
 use super::{Refusal, internal, refused};
 use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
 use etcd_base::types::access::Refused;
+use etcd_base::types::method::Method;
 use etcd_base::types::phrase::Phrase;
 use etcd_net::transport::Identity;
 use etcd_state::ApplyError;
@@ -29,6 +30,15 @@ pub fn of_role(client: Option<&Identity>, refused: Refused) -> Status {
         tracing::warn!(error, "remote-addr" = remote, hidden, "refused a request");
     });
     Status::permission_denied(format!("etcdserver: permission denied: {error}"))
+}
+
+/// Like [`of_role`], for a call of `method`.
+pub fn of_role_in(method: Method, client: Option<&Identity>, refused: Refused) -> Status {
+    match (method, refused) {
+        // The Go etcdctl's health check passes only with etcd's own text.
+        (Method::Range, Refused::Role { .. }) => super::of_apply(ApplyError::PermissionDenied),
+        _ => of_role(client, refused),
+    }
 }
 
 /// A token that was never issued, or has expired.

@@ -25,12 +25,11 @@ use super::meter::Meter;
 use super::rate_limit::StreamPace;
 use crate::errors;
 use crate::rate_limit::Limited;
-use etcd_base::types::access::Refused;
 use etcd_base::types::certificate::CertificateRole;
 use etcd_base::types::method::{Guard, Method, Source};
 use etcd_net::transport::{Account, Charge};
+use etcd_state::Demand;
 use etcd_state::v2::SERVED_HEADER;
-use etcd_state::{ApplyError, Demand};
 
 /// An admitted call: its request messages and its context.
 pub(super) struct Call {
@@ -251,14 +250,8 @@ impl CallContext {
     fn check_role(&self, is_auth_enabled: bool) -> Result<(), Status> {
         let method = self.meter.method;
         let holder = self.credentials.holder();
-        match holder.decide(&self.shared.backend, method.least_role(), is_auth_enabled) {
-            Ok(_) => Ok(()),
-            // The Go etcdctl's health check passes only with etcd's own text.
-            Err(Refused::Role { .. }) if method == Method::Range => {
-                Err(errors::of_apply(ApplyError::PermissionDenied))
-            }
-            Err(refused) => Err(holder.error(refused)),
-        }
+        let decided = holder.decide(&self.shared.backend, method.least_role(), is_auth_enabled);
+        decided.map(drop).map_err(|refused| errors::of_role_in(method, holder.connection, refused))
     }
 
     /// Rejects callers who lack the login or the role that the method's [`Guard`] requires. Returns

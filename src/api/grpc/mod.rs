@@ -58,6 +58,7 @@ use services::{
 pub use slow_log::content;
 use slow_reads::ReadLatency;
 
+use super::access::{MACHINES_HEADER, name_machines_in};
 use super::backend::Backend;
 use super::errors;
 use super::metrics::Metrics;
@@ -193,7 +194,10 @@ impl Grpc {
             limited: None,
             audit: auditor.map(|auditor| Box::new(auditor.into_call())),
         };
-        let reply = route(method, Call { frames, context });
+        let mut reply = route(method, Call { frames, context });
+        if method == Method::AuthStatus && head.headers.contains_key(MACHINES_HEADER) {
+            reply = name_machines_in(reply, Arc::clone(backend));
+        }
         match (to_name, to_confirm) {
             (Some(caller), _) => caller.name_user_in(reply, Arc::clone(backend)),
             (None, Some(caller)) => caller.confirm_administrator_in(reply, Arc::clone(backend)),

@@ -12,8 +12,12 @@ flags! { pub FLAGS + [HELP];
     CACERT: String = "cacert", "CA bundle that verifies the certificates of the members";
     CERT: String = "cert",
         "client certificate for connections to the members; it must not have a common name";
-    CERT_FILE: String = "cert-file", "server certificate for clients";
-    CLIENT_CRL_FILE: String = "client-crl-file", "revocation list for client certificates";
+    CERT_FILE: String = "cert-file",
+        "server certificate for clients; with the built-in CAs, the default is server.crt in the \
+         directory of --cert or --cacert";
+    CLIENT_CRL_FILE: String = "client-crl-file",
+        "revocation list for client certificates; that of the built-in CAs is found beside the \
+         trusted CAs";
     DATA_DIR: String = "data-dir",
         "directory for certificates of --auto-tls", default("default.proxy");
     DEBUG: bool = "debug", "log at debug level";
@@ -44,6 +48,9 @@ flags! { pub FLAGS + [HELP];
         "shortest interval at which clients may ping", default("5s");
     GRPC_KEEPALIVE_TIMEOUT: Duration = "grpc-keepalive-timeout",
         "time a client has to acknowledge a ping", default("20s");
+    INSECURE_ALLOW_ANY_CLIENT: bool = "insecure-allow-any-client",
+        "serve clients without a certificate although --cert is from the built-in CAs; everybody \
+         who can reach the proxy then has the proxy's access";
     INSECURE_DISCOVERY: bool = "insecure-discovery", "accept SRV records of servers without TLS";
     INSECURE_SKIP_TLS_VERIFY: bool = "insecure-skip-tls-verify",
         "do not verify the certificates of the members; for tests only";
@@ -75,7 +82,7 @@ flags! { pub FLAGS + [HELP];
         "lowest TLS version: TLS1.2 or TLS1.3", default("TLS1.2");
     TRUSTED_CA_FILE: String = "trusted-ca-file",
         "CA bundle that verifies client certificates; if set, every client must present a \
-         certificate";
+         certificate; with the built-in CAs, the default is client-ca.crt";
 }
 
 pub fn help() -> String {

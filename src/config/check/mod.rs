@@ -9,7 +9,7 @@ use super::settings::audit::{Audit, AuditOutput};
 use super::settings::auth::{self, Auth};
 use super::settings::cluster::Cluster;
 use super::settings::compaction::CorruptionChecks;
-use super::settings::discovery::{DiscoveryFlags, ProxyMode};
+use super::settings::discovery::{Discovery, DiscoveryFlags, ProxyMode};
 use super::settings::encryption::{Encryption, KeySource};
 use super::settings::features::Features;
 use super::settings::logging::{Log, LogLevel, Tracing};
@@ -62,6 +62,7 @@ pub(super) fn check(stack: &Stack, config: &Config, found: &mut Diagnostics) {
         found.error(format!("--{name} must be >0 (set to 0s)"));
     }
     tls(config, found);
+    unused_client_certificate(config, found);
     suites(stack, config, found);
     limits(config, found);
     let stage = General::V2_DEPRECATION.get(stack);
@@ -77,6 +78,15 @@ pub(super) fn check(stack: &Stack, config: &Config, found: &mut Diagnostics) {
     found.warnings.extend(auth::cost(Auth::BCRYPT_COST.get(stack)).1);
     tracing(stack, config, found);
     explicit_values(stack, found);
+}
+
+/// A member that discovery may turn into a proxy can still need it.
+fn unused_client_certificate(config: &Config, found: &mut Diagnostics) {
+    let may_fall_back = config.proxying.falls_back && config.cluster.discovery != Discovery::Static;
+    let may_be_proxy = config.proxying.mode != ProxyMode::Off || may_fall_back;
+    if config.client_tls.client_cert_file.is_some() && !may_be_proxy {
+        found.warn("client-cert-file changes nothing on a member: only a proxy dials client ports");
+    }
 }
 
 /// As in etcd, the tracing settings are validated only if tracing is enabled.

@@ -191,6 +191,9 @@ settings! {
         pub refresh_interval: Duration = Millis("proxy-refresh-interval", "30000");
         /// Timeout in milliseconds for a proxy to dial a member.
         pub dial_timeout: Duration = Millis("proxy-dial-timeout", "1000");
+        /// Let a proxy serve clients without a certificate although its own certificate is from the
+        /// built-in CAs. Everybody who can reach the proxy then has its access.
+        pub allows_any_client: bool = Bool("proxy-insecure-allow-any-client", "false");
     }
 }
 

@@ -7,8 +7,6 @@ use crate::schema::settings;
 use crate::value::{Bool, List, Text, Uint};
 pub use etcd_base::types::tls_settings::{Tls, TlsLimits, TlsVersion};
 
-const NEVER_DIALS_ITSELF: &str = "this server never dials itself";
-
 settings! {
     pub(crate) struct ClientTls in Security {
         /// Path to the server's TLS certificate for clients, PEM.
@@ -24,7 +22,7 @@ settings! {
         /// Path to the trusted CAs of client certificates; setting it makes certificates mandatory.
         trusted_ca_file: Option<PathBuf> = Text("trusted-ca-file", "")
             .file_keys(&["client-transport-security.trusted-ca-file"]) as TRUSTED_CA_FILE;
-        /// Path to the revocation list (CRL) of client certificates.
+        /// Path to the revocation list (CRL) of client certificates. The built-in CAs need no setting.
         crl_file: Option<PathBuf> = Text("client-crl-file", "")
             .file_keys(&["ClientTLSInfo.CRLFile"]) as CRL_FILE;
         /// Allowed common names (CN) of client certificates.
@@ -37,14 +35,12 @@ settings! {
                 "client-transport-security.allowed-hostname",
                 "ClientTLSInfo.AllowedHostname",
             ]) as ALLOWED_HOSTNAME;
-        /// The certificate that etcd presents when it dials its own client port.
+        /// Path to a proxy's certificate for connections to members; --cert-file if empty.
         client_cert_file: Option<PathBuf> = Text("client-cert-file", "")
-            .file_keys(&["client-transport-security.client-cert-file"])
-            .no_effect(NEVER_DIALS_ITSELF);
+            .file_keys(&["client-transport-security.client-cert-file"]);
         /// Path to the private key of --client-cert-file.
         client_key_file: Option<PathBuf> = Text("client-key-file", "")
-            .file_keys(&["client-transport-security.client-key-file"])
-            .no_effect(NEVER_DIALS_ITSELF);
+            .file_keys(&["client-transport-security.client-key-file"]);
         /// Serve clients with a generated, self-signed certificate if none is given. Such a
         /// certificate encrypts traffic but does not authenticate the server.
         auto: bool = Bool("auto-tls", "false")
@@ -66,7 +62,7 @@ settings! {
         /// Path to the trusted CAs of peer certificates.
         trusted_ca_file: Option<PathBuf> = Text("peer-trusted-ca-file", "")
             .file_keys(&["peer-transport-security.trusted-ca-file"]) as TRUSTED_CA_FILE;
-        /// Path to the revocation list (CRL) of peer certificates.
+        /// Path to the revocation list (CRL) of peer certificates. The built-in CAs need no setting.
         crl_file: Option<PathBuf> = Text("peer-crl-file", "")
             .file_keys(&["PeerTLSInfo.CRLFile"]) as CRL_FILE;
         /// Allowed common names (CN) of peer certificates.

@@ -7,7 +7,7 @@ use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::{self as proxy, Listening, Registration, Settings, revocations};
+use crate::{self as proxy, Listening, OwnCertificate, Program, Registration, Settings};
 use etcd_base::args::{Flag, HELP, Parsed, Values, parse};
 use etcd_base::files::FileText;
 use etcd_base::memory::{self, Role};
@@ -121,7 +121,6 @@ async fn serve(parsed: &Parsed, log: &LogHandle) -> Result<Signal, String> {
     for warning in unused::warnings(parsed, &settings, is_set) {
         tracing::warn!("{warning}");
     }
-    revocations::log(settings.tls.as_ref(), settings.cluster.tls.as_ref());
     let listening = listening(values, settings.tls.is_some()).await?;
     let address = listening.clients.first().map(|bound| bound.url().authority.clone());
     let supervisor = Supervisor::with_stall_monitor().map_err(|error| error.to_string())?;
@@ -173,8 +172,10 @@ async fn settings(values: &Values) -> Result<Settings, String> {
         .map(|flag| values.get(&flag));
     let streams = values.text(&flags::MAX_CONCURRENT_STREAMS).parse();
     let is_off = interval.is_zero() || timeout.is_zero();
+    let cluster = cluster(values).await?;
+    let tls = client_tls(values, cluster.tls.as_ref())?;
     Ok(Settings {
-        cluster: cluster(values).await?,
+        cluster,
         sync_interval: values.get(&flags::ENDPOINTS_AUTO_SYNC_INTERVAL),
         advertised: values.text(&flags::ADVERTISE_CLIENT_URL).to_owned(),
         registration,
@@ -183,7 +184,7 @@ async fn settings(values: &Values) -> Result<Settings, String> {
         data_dir: values.text(&flags::DATA_DIR).into(),
         max_request_bytes: bytes(values, &flags::MAX_SEND_BYTES)?
             .unwrap_or(DEFAULT_MAX_REQUEST_BYTES),
-        tls: client_tls(values)?,
+        tls,
         tls_limits: tls_limits(values)?,
         leasing_prefix: text(&flags::LEASING_PREFIX),
         ordering: values.get(&flags::SERIALIZABLE_ORDERING),
@@ -206,8 +207,8 @@ fn file(values: &Values, flag: &Flag<String>) -> Option<PathBuf> {
 }
 
 /// The TLS settings towards clients; `None` for plaintext.
-fn client_tls(values: &Values) -> Result<Option<Tls>, String> {
-    let tls = Tls {
+fn client_tls(values: &Values, towards_members: Option<&Tls>) -> Result<Option<Tls>, String> {
+    let mut tls = Tls {
         cert_file: file(values, &flags::CERT_FILE),
         key_file: file(values, &flags::KEY_FILE),
         trusted_ca_file: file(values, &flags::TRUSTED_CA_FILE),
@@ -215,8 +216,14 @@ fn client_tls(values: &Values) -> Result<Option<Tls>, String> {
         auto: values.get(&flags::AUTO_TLS),
         ..Tls::default()
     };
+    if !values.get(&flags::INSECURE_ALLOW_ANY_CLIENT)
+        && let Some(own) =
+            towards_members.and_then(|tls| OwnCertificate::of(tls, Program::GrpcProxy))
+    {
+        tls = own.protect(tls).map_err(|error| error.to_string())?;
+    }
     if tls.cert_file.is_some() || tls.auto {
-        return Ok(Some(revocations::with_default_list(tls)));
+        return Ok(Some(tls));
     }
     let tls_flags = [flags::KEY_FILE, flags::TRUSTED_CA_FILE, flags::CLIENT_CRL_FILE];
     match tls_flags.iter().find(|flag| values.non_empty(flag).is_some()).map(|flag| flag.name) {
@@ -349,10 +356,10 @@ mod tests {
 
     #[test]
     fn tls_files_without_a_certificate_are_rejected() {
-        assert!(client_tls(&values(&[])).unwrap().is_none());
+        assert!(client_tls(&values(&[]), None).unwrap().is_none());
         for flag in ["--key-file", "--trusted-ca-file", "--client-crl-file"] {
-            assert!(client_tls(&values(&[flag, "f"])).unwrap_err().starts_with(flag));
-            assert!(client_tls(&values(&[flag, "f", "--auto-tls"])).unwrap().is_some());
+            assert!(client_tls(&values(&[flag, "f"]), None).unwrap_err().starts_with(flag));
+            assert!(client_tls(&values(&[flag, "f", "--auto-tls"]), None).unwrap().is_some());
         }
     }
 

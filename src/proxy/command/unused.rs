@@ -44,6 +44,7 @@ type Condition = (bool, &'static str, Vec<Spec>);
 
 fn towards_clients(values: &Values, settings: &Settings) -> Vec<Condition> {
     let has_certificate = values.non_empty(&flags::CERT_FILE).is_some();
+    let verifies_clients = settings.tls.as_ref().is_some_and(|tls| tls.verifies_callers());
     let suites = flags::LISTEN_CIPHER_SUITES.spec;
     let pings = [flags::GRPC_KEEPALIVE_INTERVAL, flags::GRPC_KEEPALIVE_TIMEOUT];
     vec![
@@ -58,9 +59,14 @@ fn towards_clients(values: &Values, settings: &Settings) -> Vec<Condition> {
             vec![suites],
         ),
         (
-            values.non_empty(&flags::TRUSTED_CA_FILE).is_none(),
+            !verifies_clients,
             "clients present no certificates without --trusted-ca-file",
             vec![flags::CLIENT_CRL_FILE.spec],
+        ),
+        (
+            verifies_clients,
+            "--trusted-ca-file requires client certificates",
+            vec![flags::INSECURE_ALLOW_ANY_CLIENT.spec],
         ),
         (has_certificate, "--cert-file names the certificate", vec![flags::AUTO_TLS.spec]),
         (
@@ -124,6 +130,10 @@ mod tests {
                 "tls-min-version tls-max-version",
             ),
             ("--auto-tls --client-crl-file=crl", "client-crl-file"),
+            (
+                "--auto-tls --trusted-ca-file=ca --insecure-allow-any-client",
+                "insecure-allow-any-client",
+            ),
             ("--auto-tls --cert-file=c --data-dir=d", "auto-tls data-dir"),
             ("--self-signed-cert-validity=2", "self-signed-cert-validity"),
             ("--grpc-keepalive-interval=0", "grpc-keepalive-interval"),

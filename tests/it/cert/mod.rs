@@ -31,6 +31,7 @@ mod permissions;
 mod planted;
 mod policy;
 mod proxy;
+mod proxy_roles;
 mod recover;
 mod recover_by_flags;
 mod rejoin;

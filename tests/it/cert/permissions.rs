@@ -51,7 +51,7 @@ const PAGES: [(&str, &str, CertificateRole); 14] = [
     ("POST", "/v2/members", CertificateRole::Administrator),
 ];
 
-fn least_role(method: Method) -> CertificateRole {
+pub(super) fn least_role(method: Method) -> CertificateRole {
     let name = format!("{method:?}");
     let lists =
         CertificateRole::ALL.into_iter().zip([OF_MONITORS, OF_APPLICATIONS, OF_ADMINISTRATORS]);
@@ -63,7 +63,7 @@ fn least_role(method: Method) -> CertificateRole {
 }
 
 /// The JSON gateway's path for a method.
-fn json_path(method: Method) -> Option<String> {
+pub(super) fn json_path(method: Method) -> Option<String> {
     let rpc = format!("\"/{}/{}\"),", method.service(), method.name());
     let table = include_str!("../../../src/api/json_gateway/paths.rs");
     let row = table.lines().find(|row| row.ends_with(&rpc))?;
@@ -71,7 +71,7 @@ fn json_path(method: Method) -> Option<String> {
 }
 
 /// A request that reaches the check of key permissions, and waits for nothing, in protobuf and JSON.
-fn request_of(method: Method) -> (Vec<u8>, &'static str) {
+pub(super) fn request_of(method: Method) -> (Vec<u8>, &'static str) {
     let key = RangeRequest { key: "k".into(), ..RangeRequest::default() }.encode_to_vec();
     match method {
         Method::Range | Method::RangeStream | Method::Put | Method::DeleteRange => {
@@ -97,7 +97,7 @@ async fn send(
 }
 
 /// The error that denies a gRPC call, if one does.
-async fn denial(client: &Client, method: Method, message: &[u8]) -> Option<String> {
+pub(super) async fn denial(client: &Client, method: Method, message: &[u8]) -> Option<String> {
     let mut framed = vec![0];
     framed.put_u32(message.len().try_into().unwrap());
     framed.extend(message);
@@ -110,7 +110,12 @@ async fn denial(client: &Client, method: Method, message: &[u8]) -> Option<Strin
     (text.contains("permission denied") || lacks_user).then_some(text)
 }
 
-async fn status(client: &Client, verb: &str, path: &str, body: &'static str) -> StatusCode {
+pub(super) async fn status(
+    client: &Client,
+    verb: &str,
+    path: &str,
+    body: &'static str,
+) -> StatusCode {
     let request = Request::builder().method(verb).uri(path);
     send(client, request.header("content-type", "application/json"), body).await.status()
 }
@@ -196,7 +201,7 @@ impl Fixture {
 }
 
 /// Checks that the client may request exactly the pages of `role`.
-async fn check_pages(client: &Client, role: CertificateRole) {
+pub(super) async fn check_pages(client: &Client, role: CertificateRole) {
     for (verb, path, least) in PAGES {
         // The member's own peer URL cannot be added again.
         let body = if verb == "GET" { "" } else { r#"{"peerURLs":["https://127.0.0.1:0"]}"# };
@@ -206,7 +211,7 @@ async fn check_pages(client: &Client, role: CertificateRole) {
     }
 }
 
-async fn check_alarms(client: &Client, role: CertificateRole) {
+pub(super) async fn check_alarms(client: &Client, role: CertificateRole) {
     for (action, least) in [
         (AlarmAction::Deactivate, CertificateRole::Application),
         (AlarmAction::Activate, CertificateRole::Administrator),

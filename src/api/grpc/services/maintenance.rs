@@ -10,8 +10,7 @@ use crate::backend::Backend;
 use crate::grpc::Shared;
 use crate::grpc::identity::CallCredentials;
 use crate::grpc::propose::{decide, mismatch};
-use crate::{errors, header};
-use etcd_base::types::certificate::CertificateRole;
+use crate::{errors, header, role_for_alarm};
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::hash::sha256;
 use etcd_base::types::hex::hex;
@@ -156,10 +155,7 @@ pub(crate) async fn alarm(
     }
     let raises = request.action == AlarmAction::Activate as i32;
     if request.action != AlarmAction::Get as i32 {
-        // To disarm an alarm is ordinary maintenance, but to raise one stops the other clients.
-        let needed =
-            if raises { CertificateRole::Administrator } else { CertificateRole::Application };
-        credentials.holder().check(&shared.backend, needed)?;
+        credentials.holder().check(&shared.backend, role_for_alarm(&request))?;
         credentials.admit(&shared, Demand::Administer).await?.recheck(&shared.backend)?;
     }
     if raises && shared.backend.reader.alarms().list(AlarmType::None).len() >= MAX_ALARMS {

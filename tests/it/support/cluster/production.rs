@@ -92,11 +92,13 @@ impl Cluster {
         flags
     }
 
-    /// The TLS flags of a gRPC proxy, with a certificate that has no common name.
+    /// The flags of a gRPC proxy that serves plaintext, with a certificate that has no common name.
     pub(crate) fn proxy_flags(&self) -> Vec<String> {
         let certificates = self.certificates.as_ref().unwrap();
         certificates.run(&["issue", "client", "proxy", "--no-common-name"]);
-        super::tls_flags(certificates.client("proxy"))
+        let mut flags = super::tls_flags(certificates.client("proxy"));
+        flags.push("--insecure-allow-any-client".to_owned());
+        flags
     }
 
     /// Adds root and [`APPLICATION`] and enables authentication. [`Cluster::start`] does so in the production profile.
