@@ -37,7 +37,9 @@ def mistaken_revocations(cluster: HostCluster) -> None:
     pki = cluster.setup.pki_flag
     printed = db1.run(f"etcd cert token create --role client --name app {pki} 2>&1")
     join = cluster.command_in(printed, "cert-join", "etcd join")
-    printed = cluster.follow(db1, fed_with(token_in(printed), f"{join} --pki-dir /root/app"))
+    # Where the package's units are found, a timer renews the certificate, and no command is advised.
+    join = f"SYSTEMD_UNIT_PATH=/nonexistent {join} --pki-dir /root/app"
+    printed = cluster.follow(db1, fed_with(token_in(printed), join))
     renew = cluster.command_in(printed, "cert-renew", "etcd cert renew")
     cluster.follow(db1, renew)
 
