@@ -58,8 +58,8 @@ fn a_removed_machine_has_no_rights_renewals_or_issuer_until_it_is_added_again() 
     remove_and_wait(&mut third, &first);
     second.wait_for_voters(2);
 
-    let write = || enrol::as_admin(&third.certs, first.at.0, &["put", "k", "2"]);
-    assert_refused(&write(), HAS_LEFT);
+    let write = |machine: &Machine| enrol::as_admin(&machine.certs, first.at.0, &["put", "k", "2"]);
+    assert_refused(&write(&third), HAS_LEFT);
     for command in [
         "cert issue client other",
         "cert token create --role=member --name=m3",
@@ -89,7 +89,7 @@ fn a_removed_machine_has_no_rights_renewals_or_issuer_until_it_is_added_again() 
     third.etcd("rejoin").good();
     third.start();
     first.wait_for_voters(3);
-    write().good();
+    write(&third).good();
     third.etcd("cert issue client other").good();
 }
 
