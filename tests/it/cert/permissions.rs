@@ -223,7 +223,7 @@ pub(super) async fn check_alarms(client: &Client, role: CertificateRole) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_authentication_the_role_decides() {
+pub(super) async fn without_authentication_the_role_decides() {
     let fixture = Fixture::start();
     for (client, role) in [
         (fixture.client("ops"), CertificateRole::Administrator),
@@ -244,7 +244,7 @@ async fn without_authentication_the_role_decides() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn with_authentication_only_an_application_is_a_user() {
+pub(super) async fn with_authentication_only_an_application_is_a_user() {
     let mut fixture = Fixture::start();
     for user in ["root", "deploy", "prometheus"] {
         fixture.administer(&format!("user add {user} --no-password"));

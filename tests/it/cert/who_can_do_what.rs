@@ -17,11 +17,11 @@ use rustls::ClientConfig;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::transport::Endpoint;
 
-use crate::cert::CertDir;
 use crate::cert::access::ctl;
 use crate::cert::issuers::setup;
 use crate::cert::load::url;
 use crate::cert::machines::Machine;
+use crate::cert::{CertDir, permissions};
 use crate::support::allowed::skip;
 use crate::support::command::CommandOutput;
 use crate::support::pki::valid;
@@ -30,19 +30,29 @@ use crate::support::server::{Kind, Server};
 use crate::support::wait::within;
 
 /// The first and the last column of each line, and its test.
-const LINES: [(&str, &str, fn()); 9] = [
+const LINES: [(&str, &str, fn()); 11] = [
     (
         "No certificate, on a port that requires client certificates",
         "The attacker cannot get etcd to parse a request, or read metrics or health status.",
         no_certificate,
     ),
     (
-        "A client certificate, while authentication is disabled",
-        "The attacker cannot act as a member, or sign certificates.",
-        a_client_without_authentication,
+        "A monitor's certificate",
+        "The attacker cannot read or write keys, or change anything else.",
+        permissions::with_authentication_only_an_application_is_a_user,
     ),
     (
-        "A client certificate, while authentication is enabled",
+        "An application's certificate, while authentication is disabled",
+        "The attacker cannot change members, leadership, users or limits, or enable authentication.",
+        permissions::without_authentication_the_role_decides,
+    ),
+    (
+        "An administrator's certificate",
+        "The attacker cannot act as a member, or sign certificates.",
+        an_administrator,
+    ),
+    (
+        "An application's certificate, while authentication is enabled",
         "The attacker cannot access keys without permission, read or change other users and roles, or change the membership.",
         a_client_with_authentication,
     ),
@@ -196,7 +206,7 @@ fn no_certificate() {
 }
 
 #[test]
-fn a_client_without_authentication() {
+fn an_administrator() {
     let machine = Machine::first();
     let certs = &machine.certs;
     assert!(is_client(&machine, "clients/admin") && !is_member(&machine, "clients/admin"));
