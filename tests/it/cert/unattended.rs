@@ -198,8 +198,9 @@ fn a_single_machine_gives_up_what_it_ran_alone_only_with_consent_and_bootstraps_
     );
     assert!(!station.first_token_has_keys());
     assert_unchanged(station.join(&only, ""));
-    // Until the first start, a join with other settings bootstraps again, with this machine's CAs.
-    assert_eq!(station.join(&only, "--key-type=rsa").good().json()["changed"], true);
+    // Until the first start, the same command repairs the setup, with this machine's CAs.
+    fs::remove_file(only.certs.path("peer.crt")).unwrap();
+    assert_eq!(station.join(&only, "").good().json()["changed"], true);
     only.start();
     only.ensure_put("k", "1");
     eventually("the member file", || fs::read(only.certs.path("member.json")).ok());

@@ -264,6 +264,8 @@ const KNOWN_TO_219: &[&str] = &[
     "StartLimitInterval",
     "StartLimitBurst",
     "Before",
+    "Conflicts",
+    "DefaultDependencies",
     "PartOf",
     "OnCalendar",
     "PathChanged",
@@ -299,7 +301,8 @@ fn systemd_219_is_given_only_what_it_knows() {
         for (index, (key, value)) in settings.iter().enumerate() {
             assert!(KNOWN_TO_219.contains(key), "{unit}: {key}");
             let is_first = settings[..index].iter().all(|(before, _)| before != key);
-            let is_list = ["Wants", "After", "Environment", "EnvironmentFile"].contains(key);
+            let is_list =
+                ["Wants", "After", "Environment", "EnvironmentFile", "PathChanged"].contains(key);
             assert!(is_first || is_list, "{unit}: {key}={value} covers the one before");
             // It knows neither the newer prefixes of commands nor `strict`.
             assert!(!key.starts_with("Exec") || value.starts_with('/'), "{unit}: {value}");
