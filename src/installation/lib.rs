@@ -34,6 +34,6 @@ pub use edit::{Change, Edit, EditError, Syntax};
 pub use lasting::{lasting_files, links_in};
 pub use owners::chown_command;
 pub use private_tmp::Lasting;
-pub use process::{own_unit, server_processes, starts_server};
+pub use process::{own_unit, sees_same_file, server_processes, starts_server};
 pub use service_user::ServiceUser;
 pub use yaml_lines::{YamlLines, YamlValue};

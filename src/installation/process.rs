@@ -25,7 +25,6 @@ impl Installation {
 
     /// The servers whose settings this user may read and trust, and whose paths and ports mean the same here.
     pub fn running() -> Vec<Self> {
-        let inode = |path: String| fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
         let is_beside = |process: &u32| {
             let is_shared = |name| {
                 inode(format!("/proc/self/{name}")) == inode(format!("/proc/{process}/{name}"))
@@ -63,6 +62,15 @@ pub fn own_unit() -> Option<String> {
 
 pub(crate) fn service_in(cgroups: &str) -> Option<&str> {
     cgroups.rsplit(['/', '\n']).find(|name| name.ends_with(".service"))
+}
+
+/// Whether an absolute path leads a process to the same file as this one. It may have other mounts.
+pub fn sees_same_file(process: u32, path: &Path) -> bool {
+    inode(path) == inode(format!("/proc/{process}/root{}", path.display()))
+}
+
+fn inode(path: impl AsRef<Path>) -> Option<(u64, u64)> {
+    fs::metadata(path).ok().map(|found| (found.dev(), found.ino()))
 }
 
 /// The processes named `etcd` that run no subcommand.

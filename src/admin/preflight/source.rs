@@ -1,7 +1,5 @@
 //! Finds how the Go etcd is started: from the command line, its systemd unit, or its process.
 
-use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use crate::config::service;
@@ -9,7 +7,7 @@ use crate::key_advice::advise_for;
 use crate::machine::systemctl;
 use etcd_base::memory::{self, Limit};
 use etcd_config::Launch;
-use etcd_installation::{Installation, Starter, server_processes};
+use etcd_installation::{Installation, Starter, sees_same_file, server_processes};
 
 pub(super) struct Source {
     pub(super) launch: Launch,
@@ -90,9 +88,7 @@ impl Source {
     pub(super) fn check_same_directory(&self, data_dir: &Path) -> Result<(), String> {
         let Some(process) = self.process else { return Ok(()) };
         let own = self.launch.directory.join(data_dir);
-        let theirs = format!("/proc/{process}/root{}", own.display());
-        let inode = |path: &Path| fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
-        if inode(&own) == inode(Path::new(&theirs)) {
+        if sees_same_file(process, &own) {
             return Ok(());
         }
         Err(format!(

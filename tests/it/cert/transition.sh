@@ -139,11 +139,20 @@ refuses "nothing was changed" etcd init --accept-loss quorum
 [ ! -e /etc/etcd/pki ] || fail "a refused takeover has left files"
 mv old/crl.away old/crl
 
+# This server has a directory of its own under the same path, so the takeover must not stop it.
+unshare --mount sh -c 'mount -t tmpfs none /var/lib && exec etcd --data-dir /var/lib/etcd/db1 \
+  --listen-client-urls http://127.0.0.3:12379 --advertise-client-urls http://127.0.0.3:12379 \
+  --listen-peer-urls http://127.0.0.3:12380' >/dev/null 2>&1 &
+neighbour=$!
+await etcdctl --endpoints http://127.0.0.3:12379 put key 0
+
 for dry_run in --dry-run ''; do
   prints 'which are not valid: "", "*", "10.0.0.0/8"' etcd init --accept-loss quorum $dry_run
   says "the old certificate in $top/old/server.crt expires at $(end_of server)"
   says "the old CA in $top/old/trusted.crt expires at $(end_of other-ca)"
 done
+prints OK etcdctl --endpoints http://127.0.0.3:12379 put key 1
+kill $neighbour
 prints 'to take the member "db1" over' etcd cert token create --role member --name db1 --issuer https://127.0.0.1:2382
 for command in 'etcd cert transition status' doctor; do
   # shellcheck disable=SC2086 # the command is split into words

@@ -8,7 +8,7 @@ use crate::machine::voters::Voters;
 use etcd_base::types::url::Url;
 use etcd_cluster::startup::{Identity, stored_identity};
 use etcd_config::Config;
-use etcd_installation::{CertTask, Installation};
+use etcd_installation::{CertTask, Installation, sees_same_file};
 use etcd_net::transport::old_certificates;
 use etcd_pki::certs::CertificateInfo;
 use etcd_storage::datadir::is_same;
@@ -108,6 +108,7 @@ pub(super) fn usable_certificates(file: &Path) -> Vec<CertificateInfo> {
 pub(super) fn process_with(data_dir: &Path) -> Option<u32> {
     let has_it = |server: &Installation| {
         is_same(&server.absolute(&server.launch.load_unchecked().member.data_dir), data_dir)
+            && server.process().is_some_and(|process| sees_same_file(process, data_dir))
     };
     Installation::running().into_iter().find(has_it)?.process()
 }
