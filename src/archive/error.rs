@@ -36,8 +36,8 @@ pub enum ArchiveError {
     #[error("cannot {what}: {source}")]
     Io { what: &'static str, source: io::Error },
     #[error(
-        "the cluster rejects the archive agent, which needs an administrator's certificate or a \
-         user with the role root (see --user, --cert and --cacert): {0}"
+        "the cluster rejects the archive agent, which needs the role root or an administrator's \
+         certificate (see --user, --cert and --cacert): {0}"
     )]
     Refused(String),
     /// The agent's keys or its cluster are not those in the archive's settings, or the active
