@@ -75,7 +75,7 @@ impl OwnMember {
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the machine of {name:?} issues no certificates while that member is not in the cluster; use a \
-     member that has the CA keys. To make {name:?} a member again, run `etcdctl member add {} \
+     member that has the CA keys. To bring the removed member back, run `etcdctl member add {} \
      --learner --peer-urls={}` on a member, and then `etcd rejoin` on its machine. If it stays out \
      and no member has the CA keys, run `etcd cert recover ROOT-KEY` on a member",
     shell_word(.name),

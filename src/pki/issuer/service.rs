@@ -47,7 +47,7 @@ const MAX_PEER_URLS: usize = 16;
 const SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 
 const REMOVED: &str = "the certificate belongs to a machine whose member is not in the cluster; \
-    `etcd rejoin` on that machine says how it becomes a member again";
+    `etcd rejoin` on that machine says how a removed member returns";
 
 pub(super) struct Service {
     signer: CsrSigner,
