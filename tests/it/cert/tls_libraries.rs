@@ -20,13 +20,17 @@ pub(super) const NSS: &str = "libcurl-nss.so.4";
 pub(super) const GNUTLS: &str = "libcurl-gnutls.so.4";
 pub(super) const OPENSSL: &str = "libcurl.so.4";
 
+pub(super) fn libcurl(library: &str) -> Command {
+    let mut command = Command::new("python3");
+    command.args(["-c", include_str!("libcurl.py"), library]).env("no_proxy", "*");
+    command
+}
+
 /// Gets `/version` through a build of libcurl; `None` if that is not installed. `files` are the CA,
 /// and optionally a client's certificate and key.
 pub(super) fn curl(library: &str, server: &str, files: &[PathBuf]) -> Option<CommandOutput> {
     const MISSING: i32 = 125;
-    let mut command = Command::new("python3");
-    command.args(["-c", include_str!("libcurl.py"), library, &format!("{server}/version")]);
-    let output = command.args(files).env("no_proxy", "*").output().ok();
+    let output = libcurl(library).arg(format!("{server}/version")).args(files).output().ok();
     let output = output.filter(|output| output.status.code() != Some(MISSING));
     if output.is_none() {
         skip(

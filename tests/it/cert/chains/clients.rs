@@ -1,4 +1,4 @@
-//! Makes many connections through each TLS library, with as few processes as the library allows.
+//! Makes many connections through each TLS library, with one program for all of them.
 
 use std::net::TcpStream;
 use std::path::PathBuf;
@@ -6,7 +6,7 @@ use std::process::Command;
 
 use etcd::certs::{ChainLimit, Files};
 
-use crate::cert::tls_libraries::{GNUTLS, NSS, OPENSSL, curl};
+use crate::cert::tls_libraries::{GNUTLS, NSS, OPENSSL, libcurl};
 use crate::support::cluster::address;
 use crate::support::command::CommandOutput;
 use crate::support::process::Process;
@@ -76,21 +76,15 @@ impl Client {
     }
 }
 
-/// Each connection has its own process, because NSS remembers the certificates that it has seen.
 fn through_curl(library: &str, connections: &[Connection]) -> Vec<Result<(), String>> {
-    let connect = |connection: &Connection| {
-        let server = format!("https://{}", connection.address);
-        let output = curl(library, &server, &connection.files()).expect("a build of libcurl");
-        match output.stdout.contains("etcdserver") {
-            true => Ok(()),
-            false => Err(format!("curl's exit code is {:?}", output.code)),
-        }
-    };
-    connections.iter().map(connect).collect()
+    through(libcurl(library).arg("--each"), connections)
 }
 
 fn through_program(name: &str, connections: &[Connection]) -> Vec<Result<(), String>> {
-    let mut command = Command::new(reference::client(name));
+    through(&mut Command::new(reference::client(name)), connections)
+}
+
+fn through(command: &mut Command, connections: &[Connection]) -> Vec<Result<(), String>> {
     for connection in connections {
         command.arg(format!("https://{}/version", connection.address)).args(connection.files());
     }
