@@ -2,6 +2,9 @@
 
 use std::path::Path;
 
+use etcd::certs::{Key, OldCa, certificates_in};
+use etcd::types::clock::unix_time;
+
 use super::algorithms::shell;
 use crate::support::command::CommandOutput;
 use crate::support::reference;
@@ -98,6 +101,16 @@ fn keys_and_cas_are_read_whatever_their_label() {
 #[ignore = "needs real etcd"]
 fn real_etcd_accepts_and_refuses_the_same() {
     compare(&Kind::Reference(reference::folder()), files().path());
+}
+
+#[test]
+fn a_version_1_ca_can_sign_the_new_root_of_a_takeover() {
+    let home = files();
+    let key = Key::read(&home.path().join("ca-as-rsa.key")).unwrap().unwrap();
+    let served = certificates_in(&home.path().join("ec.crt"));
+    let known = certificates_in(&home.path().join("trusted.crt"));
+    let old = OldCa::new(key, &served, &known, vec!["127.0.0.1".to_owned()], unix_time());
+    assert_eq!(old.err(), None);
 }
 
 fn run(home: &Path, arguments: &[&str]) -> CommandOutput {
