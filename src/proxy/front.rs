@@ -2,12 +2,14 @@
 //! it requires theirs, as the members do.
 
 use std::fs::File;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use etcd_base::files::parent;
 use etcd_base::types::certificate::{BuiltInCa, CertificateInfo};
 use etcd_base::types::pki_files::DEFAULT_DIR;
 use etcd_base::types::shell::{shell_path, shell_word};
+use etcd_base::types::url::Url;
 use etcd_config::Tls;
 use etcd_pki::certs::{Files, Layout, Purpose, Side, certificates_in};
 
@@ -49,11 +51,13 @@ pub struct OwnCertificate {
     /// The PKI directories of the certificate and of the trusted CAs.
     directories: Vec<Layout>,
     program: Program,
+    /// The names that a server certificate of the proxy needs.
+    hosts: Vec<String>,
 }
 
 impl OwnCertificate {
     /// `None` for another CA's certificate, and for a server's, which gives no access to a member.
-    pub fn of(towards_members: &Tls, program: Program) -> Option<Self> {
+    pub fn of(towards_members: &Tls, program: Program, listening: &[Url]) -> Option<Self> {
         let Tls { cert_file, key_file, client_cert_file, client_key_file, .. } = towards_members;
         let certificate = client_cert_file.as_ref().or(cert_file.as_ref())?.clone();
         let key = client_key_file.as_ref().or(key_file.as_ref())?.clone();
@@ -62,7 +66,7 @@ impl OwnCertificate {
         let files = std::iter::once(&certificate).chain(&towards_members.trusted_ca_file);
         let directories = files.map(|file| Layout::around(file)).collect();
         let files = Files { certificate, key };
-        gives_access.then_some(Self { files, chain, directories, program })
+        gives_access.then_some(Self { files, chain, directories, program, hosts: hosts(listening) })
     }
 
     /// Takes what the settings towards clients lack for mutual TLS from the PKI directory.
@@ -120,7 +124,8 @@ impl OwnCertificate {
         let flags = flags.iter().map(|(flag, path)| format!("--{flag} {}", shell_path(path)));
         let remedy = format!(
             "On a machine with the CA keys, run `{}`, and give that directory to the proxy's user on \
-             this machine. Then start the proxy with {urls}`{}`. If everybody who can reach the \
+             this machine. Add --issuer with the URLs of the certificate issuers, if there are any, so \
+             that the proxy learns of revocations. Then start the proxy with {urls}`{}`. If everybody who can reach the \
              proxy may read and write keys, set --{waiver} instead",
             self.issue_command(&target),
             Vec::from_iter(flags).join(" "),
@@ -139,11 +144,22 @@ impl OwnCertificate {
     }
 
     fn issue_command(&self, target: &Layout) -> String {
-        let host = shell_word(&rustix::system::uname().nodename().to_string_lossy());
+        let hosts = shell_word(&self.hosts.join(","));
         let out = shell_path(target.dir());
         let with_keys = self.directories.iter().find(|layout| layout.has_ca()).map(Layout::dir);
         let with_keys = with_keys.filter(|dir| *dir != Path::new(DEFAULT_DIR));
         let pki_dir = with_keys.map_or_default(|dir| format!(" --pki-dir {}", shell_path(dir)));
-        format!("etcd cert issue server proxy --san {host} --out {out}{pki_dir}")
+        format!("etcd cert issue server proxy --san {hosts} --out {out}{pki_dir}")
     }
+}
+
+/// The name of this machine, and the hosts of the URLs that name one.
+fn hosts(listening: &[Url]) -> Vec<String> {
+    let is_named = |host: &&str| {
+        !host.is_empty() && !host.parse().is_ok_and(|address: IpAddr| address.is_unspecified())
+    };
+    let own = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let on_network = listening.iter().filter(|url| !url.scheme.is_unix());
+    let named = on_network.map(Url::host).filter(is_named).map(str::to_owned);
+    std::iter::once(own).chain(named).collect()
 }

@@ -152,12 +152,12 @@ async fn start(
 
 /// A URL says whether it has TLS, so one without is refused instead of being changed.
 fn require_certificates(settings: &mut Settings, listening: &Listening) -> Result<(), ProxyError> {
+    let urls =
+        Vec::from_iter(listening.clients.iter().chain(&listening.http).flat_map(Bound::urls));
     let towards_members = settings.cluster.tls.as_ref();
-    let Some(own) = towards_members.and_then(|tls| OwnCertificate::of(tls, Program::Server)) else {
-        return Ok(());
-    };
-    let mut urls = listening.clients.iter().chain(&listening.http).flat_map(Bound::urls);
-    if let Some(url) = urls.find(|url| !url.scheme.is_tls()) {
+    let own = towards_members.and_then(|tls| OwnCertificate::of(tls, Program::Server, &urls));
+    let Some(own) = own else { return Ok(()) };
+    if let Some(url) = urls.iter().find(|url| !url.scheme.is_tls()) {
         return Err(own.refusal(Obstacle::Plaintext(url.to_string())).into());
     }
     settings.tls = settings.tls.take().map(|tls| own.protect(tls)).transpose()?;

@@ -216,10 +216,11 @@ fn client_tls(values: &Values, towards_members: Option<&Tls>) -> Result<Option<T
         auto: values.get(&flags::AUTO_TLS),
         ..Tls::default()
     };
-    if !values.get(&flags::INSECURE_ALLOW_ANY_CLIENT)
-        && let Some(own) =
-            towards_members.and_then(|tls| OwnCertificate::of(tls, Program::GrpcProxy))
-    {
+    // An invalid address is reported when it is bound.
+    let url = Url::parse(&format!("https://{}", values.text(&flags::LISTEN_ADDR))).ok();
+    let own =
+        towards_members.and_then(|tls| OwnCertificate::of(tls, Program::GrpcProxy, url.as_slice()));
+    if let Some(own) = own.filter(|_| !values.get(&flags::INSECURE_ALLOW_ANY_CLIENT)) {
         tls = own.protect(tls).map_err(|error| error.to_string())?;
     }
     if tls.cert_file.is_some() || tls.auto {

@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+use etcd::certs::Layout;
+
 use crate::cert::CertDir;
 use crate::cert::load::url;
 use crate::cert::machines::{Machine, assert_refused};
@@ -68,14 +70,26 @@ fn with_the_built_in_cas_a_proxy_requires_certificates() {
     assert_eq!(status("/v2/keys/"), 404);
 }
 
+#[test]
+fn a_proxys_directory_gets_only_its_own_certificate_as_a_client() {
+    let certs = CertDir::ready();
+    certs.run(&["issue", "server", "proxy", "--out=proxy-pki"]).good();
+    certs.run(&["issue", "client", "proxy", "--no-common-name", "--out=proxy-pki/clients"]).good();
+    let leaves = Layout::of(&certs.home.path("proxy-pki")).leaves();
+    let names: Vec<_> = leaves.iter().map(|(name, _)| name.as_str()).collect();
+    assert_eq!(names, ["server", "clients/proxy"]);
+}
+
 /// Issues the certificate that a refusal asks for, and returns the flags that it names.
 fn follow_advice(certs: &CertDir, refused: &mut Command) -> Vec<String> {
     let output = CommandOutput::run(refused);
     assert_refused(&output, "serves only clients that have a certificate");
     let (_, advice) = output.stderr.split_once("On a machine with the CA keys").unwrap();
     let quoted: Vec<_> = advice.split('`').skip(1).step_by(2).collect();
-    let issue: Vec<_> = quoted[0].strip_prefix("etcd cert ").unwrap().split(' ').collect();
-    certs.run(&issue).good();
+    let mut shell = Command::new("/bin/sh");
+    shell.env_clear().env("PATH", Kind::Ours.program("etcd").parent().unwrap());
+    shell.args(["-c", &format!("{} --pki-dir pki", quoted[0])]).current_dir(certs.home.dir());
+    CommandOutput::run(&mut shell).good();
     quoted[1].split(' ').map(str::to_owned).collect()
 }
 

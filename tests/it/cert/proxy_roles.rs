@@ -27,7 +27,8 @@ const CLIENTS: [(&str, CertificateRole); 4] =
 
 /// The certificates of [`CLIENTS`], and the flags with which a proxy requires them.
 fn certificates() -> (CertDir, [String; 3]) {
-    let certs = CertDir::ready();
+    let certs = CertDir::new();
+    certs.run(&["init", "--san", &address::host().to_string()]).good();
     for (name, role) in
         [("ops", "administrator"), ("shop", "application"), ("prometheus", "monitor")]
     {
@@ -83,7 +84,9 @@ async fn the_grpc_proxy_decides_every_method_by_the_role() {
         CommandOutput::run(&mut ctl(&Kind::Ours, &certs, &proxy.address, name, &words))
     };
     as_root("shop").good();
-    assert_refused(&as_root("prometheus"), "has the role monitor");
+    let refused = as_root("prometheus");
+    assert_eq!(refused.code, Some(2), "{}", refused.stderr);
+    assert!(refused.stderr.contains("has the role monitor"), "{}", refused.stderr);
     for &method in Method::ALL.iter().filter(|method| least_role(**method) > Monitor) {
         let message = request_of(method).0;
         let of_monitor = denial(&monitor, method, &message).await.unwrap();

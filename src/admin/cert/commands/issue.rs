@@ -245,6 +245,11 @@ fn destination(
         pki.make_dir(&own.nodes_dir())?;
     }
     let trust = own.in_dir(&dir);
+    // A copy of the root among the clients of a PKI directory would be taken for one of them.
+    let is_in_pki_dir = dir.ends_with("clients") && own.in_dir(parent(&dir)).root().is_file();
+    if purpose == Purpose::Client && is_in_pki_dir {
+        return Ok(Destination { files: trust.files(name), trust: None });
+    }
     let files = match purpose {
         Purpose::Client => trust.files(name),
         _ => trust.pair(purpose, name),
