@@ -259,7 +259,7 @@ async fn in_production_the_busiest_client_is_found_and_capped_with_a_member_down
     assert!((rate(&report["total"]) - sum).abs() < 0.1, "{report}");
     let clients = report["clients"].as_array().unwrap();
     let of_app: Vec<&Value> = clients.iter().filter(|client| client["user"] == "app").collect();
-    assert!(matches!(of_app[..], [client] if client["certificate"] == "admin"), "{report}");
+    assert!(matches!(of_app[..], [client] if client["certificate"] == "anonymous"), "{report}");
     assert_eq!(report["prefixes"][0]["text"], "/registry/pods/");
 
     let table = arguments_in(&cluster, up, &["--interval=1s", "--once"]);
