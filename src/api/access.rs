@@ -77,7 +77,12 @@ impl Client<'_> {
     }
 
     fn holder(self, backend: &Backend) -> Option<Holder> {
-        let role = self.connection?.role?;
+        let claimed = self.connection?.role?;
+        // Before 1.3.0 the pods gave each user of the chart a certificate without SANs. A user that
+        // happens to be called `admin` is an application like the others.
+        let is_of_chart_user =
+            backend.is_pod && self.certificate().is_some_and(|own| own.hosts.is_empty());
+        let role = if is_of_chart_user { CertificateRole::Application } else { claimed };
         Some(Holder { role, is_forwarded: self.is_forwarded, has_left: self.has_left(backend) })
     }
 }
