@@ -165,7 +165,9 @@ fn the_memory_limit_sizes_the_proxy() {
 fn flags_and_errors(text: &str) -> String {
     // This flag was added in etcd 3.6.
     let is_newer = |line: &&str| line.contains("--experimental-enable-grpc-logging");
-    let is_ours = |line: &&str| line.contains("--memory-limit");
+    let is_ours = |line: &&str| {
+        line.contains("--memory-limit") || line.contains("--insecure-allow-any-client")
+    };
     let is_error = |line: &&str| {
         line.starts_with("Error") || line.starts_with("invalid") || line.starts_with("unknown")
     };
