@@ -64,7 +64,7 @@ impl EtcdError {
             Self::UserHasNoPassword => AtEnd("password was given for no password user"),
             Self::InvalidToken => AtEnd("invalid auth token"),
             Self::UserEmpty => AtEnd("user name is empty"),
-            Self::PermissionDenied => Anywhere("permission denied"),
+            Self::PermissionDenied => AtEnd("permission denied"),
             Self::RoleDenied => Anywhere("permission denied: the certificate "),
             Self::OldAuthRevision => AtEnd("revision of auth store is old"),
             Self::NoLeader => Anywhere("no leader"),
@@ -83,8 +83,10 @@ impl EtcdError {
 
     /// Whether `message` reports this error, or quotes it.
     pub fn is_in(self, message: &str) -> bool {
+        let is_denial_by_role =
+            matches!(self, Self::PermissionDenied) && Self::RoleDenied.is_in(message);
         match self.words() {
-            Words::AtEnd(words) => message.ends_with(words),
+            Words::AtEnd(words) => message.ends_with(words) || is_denial_by_role,
             Words::Anywhere(words) => message.contains(words),
             Words::Either(one, other) => message.contains(one) || message.contains(other),
         }
@@ -112,6 +114,7 @@ mod tests {
     #[test]
     fn only_some_errors_may_continue_after_their_words() {
         assert!(TimedOut.is_in("etcdserver: request timed out, possibly due to connection lost"));
+        assert!(PermissionDenied.is_in("etcdserver: permission denied: the certificate \"a\" has"));
         assert!(!PermissionDenied.is_in("open /a: permission denied; fix its owner"));
     }
 }
