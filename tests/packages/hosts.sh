@@ -47,6 +47,12 @@ move_three_hosts() {
   tell_story
 }
 
+tell_story_of_upgrade() {
+  has_release "the upgrade of three hosts" || return 0
+  once "$work/earlier" build_release
+  tell_story
+}
+
 secure_a_cluster() { tell_story DEBIAN_ETCD_DIR="$debian_etcd"; }
 
 need_python_apt() {
@@ -58,7 +64,7 @@ run_the_role_on_newest_ansible() {
   has_release "the upgrade by the newest Ansible" || return 0
   need_newest_ansible
   need_python_apt
-  build_release "$work/earlier"
+  once "$work/earlier" build_release
   tell_story ANSIBLE_DIR="$tools/ansible-newest/bin" EARLIER_VERSION="$release_version" container_seconds=3600
 }
 

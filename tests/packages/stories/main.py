@@ -8,6 +8,7 @@ from hosts import set_up_namespaces
 from identity import identify_on_new_cluster
 from lab import Lab
 from life import live_on_three_hosts, live_with_one_issuer
+from rights import rights_on_new_cluster, rights_on_upgraded_cluster
 from role import run_the_role
 from role_migration import migrate_by_role
 from role_upgrade import upgrade_release_by_role
@@ -34,6 +35,8 @@ STORIES = {
     "go_hosts": move_three_hosts,
     "trust": trust_new_cluster,
     "identity": identify_on_new_cluster,
+    "rights": rights_on_new_cluster,
+    "rights_upgraded": rights_on_upgraded_cluster,
     "ansible": run_the_role,
     "ansible_go": migrate_by_role,
     "ansible_newest": upgrade_release_by_role,
