@@ -14,6 +14,9 @@ use tempfile::TempDir;
 use super::Case;
 use crate::support::server::{Kind, Server};
 
+/// That of the foreign intermediate CA: enough for the takeover and one rotation.
+pub(super) const INTERMEDIATE_PATH_LENGTH: u8 = 3;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
     New,
@@ -192,7 +195,10 @@ impl<'a> History<'a> {
         if origin == Origin::BelowRoot {
             self.keep("old-root.crt", &root, 0, true);
         } else {
-            let params = foreign_ca("old intermediate", BasicConstraints::Constrained(3));
+            let params = foreign_ca(
+                "old intermediate",
+                BasicConstraints::Constrained(INTERMEDIATE_PATH_LENGTH),
+            );
             let intermediate = params.signed_by(&keys.foreign_intermediate, &issuer).unwrap().pem();
             issuer = Issuer::new(params, &keys.foreign_intermediate);
             self.keep("old-both.crt", &(intermediate.clone() + &root), 0, true);

@@ -8,11 +8,13 @@ use etcd::certs::{ChainLimit, KeyType};
 
 use clients::{Client, Connection, Depth};
 use history::Event::{self, Abort, EndCrossSigning, Finish, Recover, Switch, Trust};
-use history::{History, Origin, Recovery, TrustedFile};
+use history::{History, INTERMEDIATE_PATH_LENGTH, Keys, Origin, Recovery, TrustedFile};
 
 const ROTATE: &[Event] = &[Trust, Switch, Finish];
 /// Java follows five CAs, and the shortest path has one for each rotation.
 const MAX_ROTATIONS_FOR_JAVA: usize = 5;
+/// Each batch starts a JVM, and each idle server takes some CPU time too.
+const SERVERS_AT_A_TIME: usize = 16;
 
 /// How the CAs began, and what has happened to them since.
 #[derive(Debug)]
@@ -37,6 +39,12 @@ enum Outcome {
 fn expected(origin: Origin, history: &History, file: &TrustedFile, client: Client) -> Outcome {
     let rotations = history.signing_root.saturating_sub(file.newest_root);
     let has_oldest_root = file.newest_root == history.oldest_root && file.has_root;
+    let has_intermediate =
+        matches!(origin, Origin::BelowIntermediate | Origin::BelowUnsentIntermediate);
+    // The path has the client CA, and one root for the takeover and for each rotation.
+    let exceeds_path_length = has_intermediate
+        && file.newest_root == 0
+        && rotations + 1 > usize::from(INTERMEDIATE_PATH_LENGTH);
     match client {
         _ if rotations == 0 => Outcome::Connects,
         _ if file.newest_root < history.oldest_root => Outcome::IsRefused,
@@ -44,6 +52,7 @@ fn expected(origin: Origin, history: &History, file: &TrustedFile, client: Clien
         Client::Java if rotations <= MAX_ROTATIONS_FOR_JAVA => Outcome::Connects,
         Client::Java => Outcome::MayFail(ChainLimit::EarlierRoots),
         _ if origin == Origin::RootWithPathLength => Outcome::MayFail(ChainLimit::PathLength),
+        _ if exceeds_path_length => Outcome::MayFail(ChainLimit::EarlierRoots),
         Client::Nginx { depth: Depth::Default, .. } => Outcome::MayFail(ChainLimit::Depth),
         Client::GnuTls if rotations > 1 && !has_oldest_root => {
             Outcome::MayFail(ChainLimit::EarlierRoots)
@@ -62,10 +71,16 @@ fn is_named(limit: ChainLimit, history: &History) -> bool {
     manual.contains(&words) && history.planned_limits.contains(&limit)
 }
 
-/// Serves the chain of each case, and connects with each client and each `ca.crt`.
 fn judge(key_type: &str, cases: &[Case]) {
-    let keys = history::Keys::generate(KeyType::parse(key_type).unwrap());
-    let histories = Vec::from_iter(cases.iter().map(|case| History::of(case, &keys)));
+    let keys = Keys::generate(KeyType::parse(key_type).unwrap());
+    let wrong = cases.chunks(SERVERS_AT_A_TIME).flat_map(|cases| wrong_cells(cases, &keys));
+    let wrong = Vec::from_iter(wrong);
+    assert!(wrong.is_empty(), "with {key_type} keys:\n{}", wrong.join("\n"));
+}
+
+/// Serves the chain of each case, and connects with each client and each `ca.crt`.
+fn wrong_cells(cases: &[Case], keys: &Keys) -> Vec<String> {
+    let histories = Vec::from_iter(cases.iter().map(|case| History::of(case, keys)));
     let servers = Vec::from_iter(histories.iter().map(History::serve));
     let mut wrong = Vec::new();
     for client in Client::ALL {
@@ -98,7 +113,7 @@ fn judge(key_type: &str, cases: &[Case]) {
             }
         }
     }
-    assert!(wrong.is_empty(), "with {key_type} keys:\n{}", wrong.join("\n"));
+    wrong
 }
 
 fn all_cases() -> Vec<Case> {

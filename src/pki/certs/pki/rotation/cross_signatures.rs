@@ -36,6 +36,7 @@ pub enum ChainLimit {
     /// path of that length has to lead to the new root.
     Depth,
     /// GnuTLS finds only the newest two roots and the oldest, and Java follows at most five CAs.
+    /// Each rotation also uses up one step of a foreign CA's path length.
     EarlierRoots,
     /// The old root cannot sign the new one, so there is a separate path to each.
     PathLength,
@@ -54,8 +55,9 @@ impl ChainLimit {
                  grpc_ssl_verify_depth to {} beforehand",
                 Self::SAFE_DEPTH
             ),
-            Self::EarlierRoots => "keep the cross-signatures of earlier roots, which GnuTLS and Java \
-                 do not always follow: give such clients the present ca.crt beforehand"
+            Self::EarlierRoots => "keep the cross-signatures of earlier roots. Clients may refuse those \
+                 if they use GnuTLS or Java, or trust a CA with a path length constraint: give such \
+                 clients the present ca.crt beforehand"
                 .to_owned(),
             Self::PathLength => "have the old root sign only the new client CA, because it has a path \
                  length constraint. OpenSSL, NSS and GnuTLS then need both roots: give such clients \
