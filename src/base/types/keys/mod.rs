@@ -48,8 +48,8 @@ pub enum PrivateKeyError {
     )]
     Encrypted,
     #[error(
-        "the key is in the format of OpenSSH; convert a copy with `ssh-keygen -p -N '' -m PKCS8 \
-         -f COPY`"
+        "the key is in the format of OpenSSH; convert a copy of an RSA or ECDSA key with \
+         `ssh-keygen -p -N '' -m PKCS8 -f COPY`, or get a certificate for a new key"
     )]
     OpenSsh,
     #[error("the RSA key has {0} bits; {SUPPORTED}")]
