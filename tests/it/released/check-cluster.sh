@@ -61,6 +61,14 @@ copy_certificates db2 db2-previous
 on db2 cert renew --force
 if since 0.15.1; then has_shared_name db2; fi
 
+if since 1.3.0; then
+  echo "== certificates and tokens keep their roles"
+  renew prometheus/prometheus db3
+  refuses 'permission denied' as prometheus/prometheus db2 --user=ann:public get key/1
+  on operator cert join "$(<recorded/operator.token)"
+  prints ann as operator/operator db2 user list
+fi
+
 echo "== a revocation covers what the release has issued and renewed"
 is_served job-previous/job db2
 on $issuer cert revoke /srv/job/pki/clients/job.crt

@@ -37,6 +37,7 @@ samples! {
     the_cluster_of_0_15_1_is_taken_over: open_cluster("0.15.1"),
     the_cluster_of_0_20_0_is_taken_over: open_cluster("0.20.0"),
     the_cluster_of_1_0_2_is_taken_over: open_cluster("1.0.2"),
+    the_cluster_of_1_3_0_is_taken_over: open_cluster("1.3.0"),
     the_pod_of_0_7_0_is_taken_over: open_pod("0.7.0"),
     the_pod_of_0_18_0_is_taken_over: open_pod("0.18.0"),
     the_pod_of_1_0_2_is_taken_over: open_pod("1.0.2"),
