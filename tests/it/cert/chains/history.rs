@@ -46,8 +46,10 @@ pub(super) enum Event {
     Trust,
     /// `rotate-ca start` has ended.
     Switch,
+    /// `rotate-ca abort` waits until the members have certificates of the old CAs again.
+    SwitchBack,
+    /// `rotate-ca finish` or `abort` has ended.
     Finish,
-    Abort,
     EndCrossSigning,
     /// With the key of the root that signs, which is the new one after a `Switch`.
     Recover(Recovery),
@@ -233,11 +235,9 @@ impl<'a> History<'a> {
             Event::Finish => {
                 pki.end_rotation().unwrap();
             }
-            Event::Abort => {
+            Event::SwitchBack => {
                 pki.sign_with(false).unwrap();
-                pki.end_rotation().unwrap();
                 self.signing_root -= 1;
-                newest_root -= 1;
             }
             Event::EndCrossSigning => {
                 pki.end_cross_signing().unwrap();

@@ -7,7 +7,7 @@ mod history;
 use etcd::certs::{ChainLimit, KeyType};
 
 use clients::{Client, Connection, Depth};
-use history::Event::{self, Abort, EndCrossSigning, Finish, Recover, Switch, Trust};
+use history::Event::{self, EndCrossSigning, Finish, Recover, Switch, SwitchBack, Trust};
 use history::{History, INTERMEDIATE_PATH_LENGTH, Keys, Origin, Recovery, TrustedFile};
 
 const ROTATE: &[Event] = &[Trust, Switch, Finish];
@@ -123,7 +123,7 @@ fn all_cases() -> Vec<Case> {
         for phases in 0..=ROTATE.len() {
             cases.push(case(origin, &[&ROTATE[..phases]]));
         }
-        cases.push(case(origin, &[&[Trust, Switch, Abort]]));
+        cases.push(case(origin, &[&[Trust, Switch, SwitchBack, Finish]]));
         cases.push(case(origin, &[ROTATE, &[EndCrossSigning]]));
         cases.push(case(origin, &[&[recover]]));
         cases.push(case(origin, &[&[Recover(Recovery::OnMember)]]));
