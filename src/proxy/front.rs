@@ -11,6 +11,7 @@ use etcd_base::types::pki_files::DEFAULT_DIR;
 use etcd_base::types::shell::{shell_path, shell_word};
 use etcd_base::types::url::Url;
 use etcd_config::Tls;
+use etcd_installation::CertTask;
 use etcd_pki::certs::{Files, Layout, Purpose, Side, certificates_in};
 
 /// What keeps a proxy from verifying its clients.
@@ -147,9 +148,9 @@ impl OwnCertificate {
         let hosts = shell_word(&self.hosts.join(","));
         let out = shell_path(target.dir());
         let with_keys = self.directories.iter().find(|layout| layout.has_ca()).map(Layout::dir);
-        let with_keys = with_keys.filter(|dir| *dir != Path::new(DEFAULT_DIR));
-        let pki_dir = with_keys.map_or_default(|dir| format!(" --pki-dir {}", shell_path(dir)));
-        format!("etcd cert issue server proxy --san {hosts} --out {out}{pki_dir}")
+        let issue = CertTask::Issue { kind: "server", name: "proxy", force: false, role: None };
+        let issue = issue.command(with_keys.unwrap_or(Path::new(DEFAULT_DIR)));
+        format!("{issue} --san {hosts} --out {out}")
     }
 }
 

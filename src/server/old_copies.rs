@@ -22,10 +22,7 @@ enum FollowError {
     Original(#[from] TlsError),
     #[error(transparent)]
     Copy(#[from] CertError),
-    #[error(
-        "{0} was replaced, and the unit's sandbox still shows the earlier file; run `systemctl \
-         restart etcd`"
-    )]
+    #[error("{0} was replaced, and the unit's sandbox shows the earlier file until etcd restarts")]
     Hidden(PathBuf),
 }
 
