@@ -103,6 +103,7 @@ def administer_without_root(host: Machine) -> None:
     token = token_in(host.run(f"USER=operator; {create}"))
     keep_transcript(block("not-root"), host.run(as_operator(f"echo {token} | {join}")))
     host.run(as_operator("etcdctl member list"))
+    host.run(as_operator(f"etcdctl --endpoints https://{host.address}:2379 snapshot save /home/operator/own.db"))
     host.fails(as_operator("etcd rejoin"), "as root")
 
 

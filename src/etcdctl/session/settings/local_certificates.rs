@@ -40,6 +40,24 @@ pub(crate) fn find(environment: &Environment, root: &Path) -> Vec<Entry> {
     own.or_else(admin).unwrap_or_default()
 }
 
+/// The defaults for the user's own certificate, if the `chosen` settings only select endpoints of the
+/// cluster that it has joined, as `snapshot save` requires.
+pub(crate) fn for_own_cluster<'a>(
+    mut chosen: impl Iterator<Item = &'a Entry>,
+    environment: &Environment,
+) -> Vec<Entry> {
+    let Some((login, layout)) = user_login(environment) else { return Vec::new() };
+    let is_known = |endpoint: &str| login.endpoints.iter().any(|known| known == endpoint);
+    let selects_known = |entry: &Entry| {
+        let endpoints = entry.value.as_str().filter(|_| entry.key == ENDPOINTS.name);
+        endpoints.is_some_and(|endpoints| endpoints.split(',').all(is_known))
+    };
+    if !chosen.all(selects_known) {
+        return Vec::new();
+    }
+    entries(&layout, &login.files(&layout), || login.endpoints.join(",")).unwrap_or_default()
+}
+
 /// Whether the certificates are left from an earlier member, and a server without TLS now has the
 /// default endpoint. A stranger's server does not count, because it could collect what root writes.
 fn runs_only_plaintext(layout: &Layout) -> bool {

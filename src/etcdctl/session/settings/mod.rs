@@ -116,8 +116,12 @@ fn connection_defaults(
         /etc/etcd/backup.conf or /etc/etcd/archive.conf; the backup or archive service must be \
         able to read the TLS files";
     let is_set = |names: &[&str]| configured.iter().any(|entry| names.contains(&entry.key));
-    let usual =
-        if is_set(&CONNECTION) { Vec::new() } else { local_certificates::find(environment, root) };
+    let mut chosen = configured.iter().filter(|entry| CONNECTION.contains(&entry.key)).peekable();
+    let usual = if chosen.peek().is_none() {
+        local_certificates::find(environment, root)
+    } else {
+        local_certificates::for_own_cluster(chosen, environment)
+    };
     if !is_service || is_set(&[ENDPOINTS.name, DISCOVERY_SRV.name]) {
         return Ok(usual);
     }
