@@ -60,6 +60,7 @@ fn a_removed_machine_has_no_rights_renewals_or_issuer_until_it_is_added_again() 
 
     let write = |machine: &Machine| enrol::as_admin(&machine.certs, first.at.0, &["put", "k", "2"]);
     assert_refused(&write(&third), HAS_LEFT);
+    enrol::as_admin(&third.certs, first.at.0, &["endpoint", "health"]).good();
     for command in [
         "cert issue client other",
         "cert token create --role=member --name=m3",

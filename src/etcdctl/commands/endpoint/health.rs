@@ -11,6 +11,7 @@ use crate::commands::endpoint::target_endpoints;
 use crate::print::{Health, render_health};
 use crate::session::{Environment, Session, block_on, is_denied_without_reason};
 use etcd_base::args::Parsed;
+use etcd_base::types::etcd_error::EtcdError;
 use etcd_base::types::go_formats;
 use etcd_command::Command;
 use etcd_command::failure::{ExitKind, Failure, describe};
@@ -95,6 +96,7 @@ async fn check(session: &Session, client: &Client, endpoint: &str) -> Result<(),
         Ok(_) => {}
         // A read is denied permission only after consensus, so the cluster is healthy.
         Err(status) if is_denied_without_reason(&status) => {}
+        Err(status) if EtcdError::RoleDenied.is_in(status.message()) => {}
         Err(status) => {
             if status.code() == Code::DeadlineExceeded && client.unreached().is_empty() {
                 hint_at_quorum(client, endpoint).await;
