@@ -121,7 +121,9 @@ impl CertTask<'_> {
             Self::SetAddress => "init --address ADDRESS --now",
             Self::Join => "join",
             Self::JoinAnew { now } => &format!("join --force{}", switch(" --now", now)),
-            Self::JoinAsApplication { owner } => &format!("join --owner {}", shell_word(owner)),
+            Self::JoinAsApplication { owner } => {
+                &format!("join --force --owner {}", shell_word(owner))
+            }
             Self::Rejoin { force } => &format!("rejoin -{}", switch(" --force", force)),
             Self::Leave { member } => &format!("leave {}", shell_word(member)),
             Self::CreateMemberToken { name, can_issue, standby } => &format!(

@@ -69,5 +69,5 @@ pub(crate) fn cell(kind: &str, info: &CertificateInfo) -> String {
 
 /// The arguments of an `etcdctl` command that a client with this role may run.
 pub(crate) fn trial_command(role: Option<CertificateRole>) -> &'static str {
-    if role == Some(CertificateRole::Monitor) { "endpoint health" } else { "get foo" }
+    if role == Some(CertificateRole::Monitor) { "endpoint status" } else { "get foo" }
 }

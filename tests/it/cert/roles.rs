@@ -193,7 +193,7 @@ fn a_token_gives_its_role_and_the_issuer_renews_it() {
         // A certificate with another role is not what this token is for.
         let joined = enrol::join(client.home.dir(), &token, &["--if-needed"]).good().stdout;
         assert!(joined.contains(&format!("for \"shop\" ({role})")), "{joined}");
-        assert_eq!(joined.contains("endpoint health"), role == Monitor, "{joined}");
+        assert_eq!(joined.contains("endpoint status"), role == Monitor, "{joined}");
         client.run_line("renew shop --force").good();
         assert_eq!(client.role_of("shop"), role);
         line(&certs.home.path("audit.log"), &json!({"method": "Enrol", "client_role": role}));
@@ -201,4 +201,7 @@ fn a_token_gives_its_role_and_the_issuer_renews_it() {
         let listed = certs.run_line("token list").good().stdout;
         assert!(listed.contains(&format!(" client,{role} ")), "{listed}");
     }
+    let lesser = format!("token create --role=monitor --name=shop --issuer={}", issuer.url);
+    let said = certs.run_line(&lesser).good().stderr;
+    assert!(said.contains("keep the role") && said.contains("etcd cert revoke shop"), "{said}");
 }

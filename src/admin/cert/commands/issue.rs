@@ -334,8 +334,8 @@ fn next(pki: &Pki, destination: &Destination, purpose: Purpose, name: &str) -> V
                     format!(" --out {}", shell_path(trust.dir()))
                 };
                 next.push(format!(
-                    "a member needs both a server and a peer certificate; issue the other \
-                     certificate with: {}{out}",
+                    "unless that machine runs only a proxy: a member needs both a server and a peer \
+                     certificate; issue the other certificate with: {}{out}",
                     CertTask::Issue { kind, name, force: false, role: None }
                         .command(pki.layout().dir())
                 ));

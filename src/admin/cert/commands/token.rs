@@ -48,6 +48,8 @@ flags! { FLAGS;
         disaster recovery.";
 }
 
+const ROLES: &str = "member, application, monitor or administrator";
+
 pub(crate) static COMMAND: Command = Command {
     description: "\
 A token allows one machine (or --uses clients) to get a certificate for NAME from the issuer. The
@@ -99,12 +101,13 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
 }
 
 fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
-    let needed = |flag: &Flag<String>| {
-        args.get(flag).ok_or_else(|| CommandError::Usage(format!("--{} is needed", flag.name)))
+    let needed = |flag: &Flag<String>, what: &str| {
+        let missing = || CommandError::Usage(format!("--{} is needed: {what}", flag.name));
+        args.get(flag).ok_or_else(missing)
     };
-    let client_role = client_role(needed(&ROLE)?)?;
+    let client_role = client_role(needed(&ROLE, ROLES)?)?;
     let role = if client_role.is_some() { Role::Client } else { Role::Member };
-    let name = needed(&NAME)?.to_owned();
+    let name = needed(&NAME, "the name of the member or client")?.to_owned();
     check_name(&name)?;
     let life = args.ttl(&TTL)?.unwrap_or(DEFAULT_TTL);
     let uses = uses(args, role)?;
@@ -166,6 +169,7 @@ fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let installation = context::installation(pki.layout(), context);
     report.note_next(&next_steps(&token, &installation, pki.is_in_transition()?));
     warn_of_transition(&token, &pki, context, &mut report)?;
+    warn_of_greater_role(&token, &pki, &mut report)?;
     Ok(report)
 }
 
@@ -174,11 +178,25 @@ fn client_role(word: &str) -> Result<Option<CertificateRole>, CommandError> {
     if word == Role::Member.as_str() {
         return Ok(None);
     }
-    role::parse(word).map(Some).ok_or_else(|| {
-        CommandError::Usage(format!(
-            "--role must be member, application, monitor or administrator, not {word:?}"
-        ))
-    })
+    let unknown = || CommandError::Usage(format!("--role must be {ROLES}, not {word:?}"));
+    role::parse(word).map(Some).ok_or_else(unknown)
+}
+
+/// A token with a lesser role takes nothing from the certificates that the name has already.
+fn warn_of_greater_role(token: &Token, pki: &Pki, report: &mut Report) -> Result<(), CommandError> {
+    let held = pki.valid()?.into_iter().filter(|(info, _)| info.name() == token.name);
+    let greatest = held.filter_map(|(info, _)| info.client_role()).max();
+    if let (Some(held), Some(given)) = (greatest, token.client_role)
+        && held > given
+    {
+        report.warn(format!(
+            "the present certificates of {:?} keep the role {held}; to end them, run `{}`, and then \
+             create a new token",
+            token.name,
+            CertTask::Revoke { serial: &token.name }.command(pki.layout().dir())
+        ));
+    }
+    Ok(())
 }
 
 /// Who a token is for, such as `client "shop" (application)`.
@@ -273,6 +291,12 @@ fn next_steps(token: &Token, installation: &Installation, is_in_transition: bool
     next.push(format!(
         "the issuer must be reachable from {machine} at {urls}; if the issuer is not running, {start}"
     ));
+    if token.client_role == Some(CertificateRole::Application) {
+        next.push(format!(
+            "if authentication is enabled, the application also needs the etcd user {name:?}, with a \
+             role for its keys"
+        ));
+    }
     next
 }
 
