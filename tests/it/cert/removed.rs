@@ -10,7 +10,9 @@ use crate::cert::issuers::{has_file, wait_until_known};
 use crate::cert::leave::remove;
 use crate::cert::load::url;
 use crate::cert::machines::{Machine, assert_refused};
+use crate::support::command::CommandOutput;
 use crate::support::process::Process;
+use crate::support::server::Kind;
 use crate::support::wait::eventually;
 
 const ISSUES_NOTHING: &str = "issues no certificates while that member is not in the cluster";
@@ -60,7 +62,11 @@ fn a_removed_machine_has_no_rights_renewals_or_issuer_until_it_is_added_again() 
 
     let write = |machine: &Machine| enrol::as_admin(&machine.certs, first.at.0, &["put", "k", "2"]);
     assert_refused(&write(&third), HAS_LEFT);
-    enrol::as_admin(&third.certs, first.at.0, &["endpoint", "health"]).good();
+    let mut health = Command::new(Kind::Ours.program("etcdctl"));
+    health.args(["endpoint", "health", "--command-timeout=30s", "--endpoints", &url(first.at.0)]);
+    let files = [("cacert", "ca.crt"), ("cert", "clients/admin.crt"), ("key", "clients/admin.key")];
+    health.args(files.map(|(flag, file)| format!("--{flag}={}", third.certs.path(file).display())));
+    CommandOutput::run(&mut health).good();
     for command in [
         "cert issue client other",
         "cert token create --role=member --name=m3",

@@ -356,7 +356,7 @@ async fn in_production_each_member_counts_its_own_clients() {
         };
         puts += requests(seen.sum(|response| &response.methods), "Put");
         of_prefix += requests(seen.sum(|response| &response.prefixes), "/a/b/");
-        of_app += requests(seen.clients(), "app/admin");
+        of_app += requests(seen.clients(), "app/anonymous");
     }
     // An election makes the client repeat a put, but no member counts one that it only applies.
     assert!((5..15).contains(&puts), "{puts}");

@@ -2,9 +2,9 @@
 
 use std::process::{Command, Stdio};
 
-use super::{etcdctl_v2, run_at};
+use super::{etcdctl_v2, run_at, run_with};
 use crate::support::cluster::address::reserve;
-use crate::support::cluster::{Cluster, Plan};
+use crate::support::cluster::{Cluster, Plan, tls_flags};
 use crate::support::command::text;
 use crate::support::http::{post, request};
 use crate::support::process::restore_sigint;
@@ -187,7 +187,8 @@ async fn v2_commands_work_with_certificates_and_change_no_members_once_there_are
     );
     let id = format!("{:x}", cluster.id(2).await);
     eventually("the refusal", || {
-        let ended = run_at(&cluster, 0, &["member", "remove", &id]);
+        let of_application = tls_flags(cluster.anonymous_tls());
+        let ended = run_with(of_application, &cluster, 0, &["member", "remove", &id]);
         assert_eq!(ended.status.code(), Some(1), "{ended:?}");
         text(&ended.stderr).contains("authentication is enabled").then_some(())
     });

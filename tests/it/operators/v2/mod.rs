@@ -19,7 +19,12 @@ fn etcdctl_v2() -> Command {
 /// Runs `etcdctl` of API version 2 against one member, with the cluster's certificates if it has
 /// any.
 pub(crate) fn run_at(cluster: &Cluster, member: usize, words: &[&str]) -> Output {
-    let flags = cluster.client_flags().into_iter().map(|flag| {
+    run_with(cluster.client_flags(), cluster, member, words)
+}
+
+/// Like [`run_at`], with other TLS flags of API version 3.
+fn run_with(flags: Vec<String>, cluster: &Cluster, member: usize, words: &[&str]) -> Output {
+    let flags = flags.into_iter().map(|flag| {
         flag.replace("--cacert=", "--ca-file=")
             .replace("--cert=", "--cert-file=")
             .replace("--key=", "--key-file=")

@@ -319,7 +319,7 @@ pub(crate) fn accepted<T>(response: Result<T, Status>) -> Option<T> {
     }
 }
 
-fn tls_flags(tls: Tls) -> Vec<String> {
+pub(crate) fn tls_flags(tls: Tls) -> Vec<String> {
     let files = [("cacert", tls.trusted_ca_file), ("cert", tls.cert_file), ("key", tls.key_file)];
     files.map(|(flag, file)| format!("--{flag}={}", file.unwrap().display())).into()
 }
