@@ -372,28 +372,28 @@ fn a_lost_issuers_certificate_is_shown_before_new_cas_sign_and_does_not_survive_
     };
     let early = review();
 
-    let thief = client(&lost, "root");
-    let kept = ["clients/root.crt", "clients/root.key"].map(|name| (name, thief.read(name)));
+    let thief = client(&lost, "thief");
+    let kept = ["clients/thief.crt", "clients/thief.key"].map(|name| (name, thief.read(name)));
     thief.run(&["renew", "--force"]).good();
-    let renewed = etcd::certs::certificates_in(&thief.path("clients/root.crt")).remove(0);
+    let renewed = etcd::certs::certificates_in(&thief.path("clients/thief.crt")).remove(0);
     let revoke = format!("cert revoke {}", etcd::types::hex::hex(&renewed.serial));
     assert_refused(&lost.etcd(&revoke), "is not revoked");
     for (name, text) in kept {
         std::fs::write(thief.path(name), text).unwrap();
     }
-    assert!(first.admits(&thief, "root"));
+    assert!(first.admits(&thief, "thief"));
 
     assert_refused(&rotate(&early), "changed since they were reviewed");
     let status = rotate("status").good().stdout;
     assert!(status.contains("the old CAs sign"), "{status}");
-    let line = status.lines().find(|line| line.contains("of \"root\"")).unwrap();
+    let line = status.lines().find(|line| line.contains("of \"thief\"")).unwrap();
     first.etcd(&format!("cert revoke {}", line.split_whitespace().nth(2).unwrap())).good();
     let shown = rotate(&review()).good().stderr;
-    assert!(shown.contains("of \"admin\"") && !shown.contains("of \"root\""), "{shown}");
+    assert!(shown.contains("of \"admin\"") && !shown.contains("of \"thief\""), "{shown}");
     assert_refused(&thief.run(&["renew", "--force"]), "was revoked");
     rotate("finish --timeout=60s").good();
     eventually("the administrator", || first.admits(&first.certs, "admin").then_some(()));
-    assert!(!first.admits(&thief, "root"));
+    assert!(!first.admits(&thief, "thief"));
 }
 
 #[test]
