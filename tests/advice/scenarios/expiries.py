@@ -21,7 +21,7 @@ def expired_application(cluster: HostCluster) -> None:
     renew = cluster.advised(db2, "application-certificate", "renew-applications")
     failure = db2.fails(renew)
     create = cluster.command_in(failure, "cert-create-client-token", "etcd cert token create")
-    join = cluster.command_in(failure, "cert-join-as-application", "etcd join --owner")
+    join = cluster.command_in(failure, "cert-join-as-application", "etcd join --force --owner")
     cluster.follow(db2, fed_with(token_in(cluster.follow(db1, create)), join))
     cluster.wait_until_gone(db2, "application-certificate")
     db2.run("runuser -u daemon -- test -r /etc/app/clients/app.key && etcd cert renew --applications --force")

@@ -101,7 +101,9 @@ def removed_machine(cluster: HostCluster) -> None:
     cluster.remove(db3)
     add = cluster.advised(db3, "service", "add-member")
     require(add == cluster.refusal(db3, "etcd rejoin", "add-member", "member add"), "doctor and rejoin disagree")
-    for command in (f"etcdctl --endpoints {cluster.setup.url(db1)} put k v", "etcd cert renew admin --force"):
+    identity = "--cacert ca.crt --cert clients/admin.crt --key clients/admin.key"
+    write = f"cd /etc/etcd/pki && etcdctl {identity} --endpoints {cluster.setup.url(db1)} put k v"
+    for command in (write, "etcd cert renew admin --force"):
         refused = db3.attempt(command)
         require("not in the cluster" in refused.stderr, f"`{command}` was not refused: {refused}")
     eventually(lambda: cluster.follow(db1, add))
