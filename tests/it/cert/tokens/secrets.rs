@@ -73,9 +73,11 @@ fn assert_refused_usage(output: &CommandOutput, words: &str) {
 fn a_token_leaves_the_command_line_while_the_issuer_is_down() {
     let certs = CertDir::ready();
     let issuer = serve(&certs, &[]);
+    // The tokens come first, because the issuer may be stopped while it has locked its directory.
+    let joins = [("join", "client"), ("cert join", "member"), ("rejoin", "member")]
+        .map(|(command, role)| (command, token(&certs, &issuer, role, "m2", &[])));
     issuer.process.signal("STOP");
-    for (command, role) in [("join", "client"), ("cert join", "member"), ("rejoin", "member")] {
-        let text = token(&certs, &issuer, role, "m2", &[]);
+    for (command, text) in joins {
         let new = CertDir::new();
         let line = format!("etcd {command} --pki-dir=pki --timeout=10m -- {text}");
         let mut waiting = Process::start(&mut new.home.command(&line));
