@@ -35,7 +35,7 @@ fn add_as_printed(refusal: &str, at: &Machine) {
 }
 
 /// Calls the peer port of `at` with the peer certificate of `caller`.
-fn call_peer_port(caller: &Machine, at: &Machine, path: &str, body: Option<Value>) -> Value {
+fn call_peer_port(caller: &Machine, at: &Machine, path: &str, body: Option<&Value>) -> Value {
     let mut curl = Command::new("curl");
     curl.current_dir(caller.certs.path("")).args(["--silent", "--show-error", "--noproxy", "*"]);
     curl.args(["--cacert", "ca.crt", "--cert", "peer.crt", "--key", "peer.key"]);
@@ -86,7 +86,7 @@ fn a_removed_machine_has_no_rights_renewals_or_issuer_until_it_is_added_again() 
     let history = etcd_lifecycle::history::HistoryId::parse(history);
     let step = json!({"add_learner": {"peer_urls": [url(third.at.1)]}});
     let request = json!({"cluster": standing["cluster"], "history": history, "step": step});
-    let response = call_peer_port(&third, &first, "/members/repair", Some(request));
+    let response = call_peer_port(&third, &first, "/members/repair", Some(&request));
     assert!(response["Err"].to_string().contains(NEEDS_ADMINISTRATOR), "{response}");
     let refusal = third.etcd("rejoin");
     assert_refused(&refusal, NEEDS_ADMINISTRATOR);
