@@ -106,7 +106,7 @@ impl SmallDisk {
         path
     }
 
-    fn free(&self) -> u64 {
+    pub(crate) fn free(&self) -> u64 {
         let disk = statvfs(&self.data).unwrap();
         disk.f_bavail * disk.f_frsize
     }

@@ -286,6 +286,8 @@ async fn too_little_space_is_refused() {
     assert_says(&String::from_utf8(refused.stderr).unwrap(), "free some space");
     assert_eq!(paths(&disk.data), before);
     fs::remove_file(ballast).unwrap();
+    // A process that another test is starting may still have the file open.
+    eventually("the space of the ballast", || (disk.free() > 0).then_some(()));
     let done = attempt();
     assert!(done.status.success(), "{done:?}");
 }
