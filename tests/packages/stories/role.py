@@ -212,6 +212,11 @@ def enrol_by_role(lab: Lab) -> None:
     db4.run("test ! -e /root/reloaded")
     db4.run("etcd cert renew --applications --force && test -e /root/reloaded")
 
+    monitor = "{etcd_applications: [{name: prometheus, role: monitor, pki_dir: /etc/watcher, owner: app}]}"
+    changes(lab, "db4", "--limit", "db4", "-e", monitor)
+    db4.run("etcd cert status --pki-dir /etc/watcher | grep client,monitor")
+    fails_with(lab, "has the role monitor", "--limit", "db4", "-e", monitor.replace("monitor", "administrator"))
+
 
 @chapter
 def grow_by_role(lab: Lab, prepared: Path) -> None:
