@@ -80,8 +80,8 @@ impl Client<'_> {
         let claimed = self.connection?.role?;
         // Before 1.3.0 the pods gave each user of the chart a certificate without SANs. A user that
         // happens to be called `admin` is an application like the others.
-        let is_of_chart_user =
-            backend.is_pod && self.certificate().is_some_and(|own| own.hosts.is_empty());
+        let is_pod = backend.pod_urls.is_some();
+        let is_of_chart_user = is_pod && self.certificate().is_some_and(|own| own.hosts.is_empty());
         let role = if is_of_chart_user { CertificateRole::Application } else { claimed };
         Some(Holder { role, is_forwarded: self.is_forwarded, has_left: self.has_left(backend) })
     }

@@ -64,8 +64,6 @@ pub struct Backend {
     /// Whether clients that use TLS must present a certificate.
     pub verifies_certificates: bool,
     pub own_machine: Option<OwnMachine>,
-    /// Whether this member is a pod of a StatefulSet.
-    pub is_pod: bool,
     /// Whether `--auto-compaction-retention` is set.
     pub compacts_automatically: bool,
     /// Present only with `--compact-near-quota`.

@@ -2,7 +2,6 @@
 //! it requires theirs, as the members do.
 
 use std::fs::File;
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use etcd_base::files::parent;
@@ -12,7 +11,7 @@ use etcd_base::types::shell::{shell_path, shell_word};
 use etcd_base::types::url::Url;
 use etcd_config::Tls;
 use etcd_installation::CertTask;
-use etcd_pki::certs::{Files, Layout, Purpose, Side, certificates_in};
+use etcd_pki::certs::{Files, Layout, Purpose, Side, certificates_in, host_name, named_host};
 
 /// What keeps a proxy from verifying its clients.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -67,7 +66,9 @@ impl OwnCertificate {
         let files = std::iter::once(&certificate).chain(&towards_members.trusted_ca_file);
         let directories = files.map(|file| Layout::around(file)).collect();
         let files = Files { certificate, key };
-        gives_access.then_some(Self { files, chain, directories, program, hosts: hosts(listening) })
+        let hosts =
+            host_name().into_iter().chain(listening.iter().filter_map(named_host)).collect();
+        gives_access.then_some(Self { files, chain, directories, program, hosts })
     }
 
     /// Takes what the settings towards clients lack for mutual TLS from the PKI directory.
@@ -124,10 +125,10 @@ impl OwnCertificate {
         };
         let flags = flags.iter().map(|(flag, path)| format!("--{flag} {}", shell_path(path)));
         let remedy = format!(
-            "On a machine with the CA keys, run `{}`, and give that directory to the proxy's user on \
-             this machine. Add --issuer with the URLs of the certificate issuers, if there are any, so \
-             that the proxy learns of revocations. Then start the proxy with {urls}`{}`. If everybody who can reach the \
-             proxy may read and write keys, set --{waiver} instead",
+            "On a machine with the CA keys, run `{}`. If the cluster has certificate issuers, add \
+             --issuer with their URLs, so that the proxy learns of revocations. Give the new directory \
+             to the proxy's user on this machine, and start the proxy with {urls}`{}`. If everybody \
+             who can reach the proxy may read and write keys, set --{waiver} instead",
             self.issue_command(&target),
             Vec::from_iter(flags).join(" "),
         );
@@ -152,15 +153,4 @@ impl OwnCertificate {
         let issue = issue.command(with_keys.unwrap_or(Path::new(DEFAULT_DIR)));
         format!("{issue} --san {hosts} --out {out}")
     }
-}
-
-/// The name of this machine, and the hosts of the URLs that name one.
-fn hosts(listening: &[Url]) -> Vec<String> {
-    let is_named = |host: &&str| {
-        !host.is_empty() && !host.parse().is_ok_and(|address: IpAddr| address.is_unspecified())
-    };
-    let own = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    let on_network = listening.iter().filter(|url| !url.scheme.is_unix());
-    let named = on_network.map(Url::host).filter(is_named).map(str::to_owned);
-    std::iter::once(own).chain(named).collect()
 }

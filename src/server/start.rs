@@ -502,7 +502,6 @@ fn backend(
         certificates_name_users: config.client_tls.client_cert_auth,
         verifies_certificates: config.client_tls.verifies_callers(),
         own_machine: own_machine(config),
-        is_pod: config.statefulset.is_on(),
         compacts_automatically: config.compaction.retention.is_on(),
         ids: RequestIds::new(identity.member, started),
         pod_urls: parts.pod.map(Pod::replica_urls),

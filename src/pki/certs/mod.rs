@@ -21,7 +21,7 @@ pub use chains::{Chains, cas_above};
 pub use crl_file::{RevocationList, Revoked};
 pub use issue::{Issued, Leaf, Purpose, Validity, check_client_name};
 pub use key::{Key, KeyType, Secret};
-pub use names::{full_name, host_name, own_names};
+pub use names::{full_name, host_name, named_host, own_names};
 pub(crate) use pki::renewal_marks;
 pub use pki::{
     ADMIN, Action, CaFile, Files, INSECURE, IssuedRecord, Layout, Lifetimes, MachineId, Phase, Pki,

@@ -1,6 +1,9 @@
 //! The host names of this machine, for the SANs of its certificates.
 
 use std::fs;
+use std::net::IpAddr;
+
+use etcd_base::types::url::Url;
 
 /// The default SANs of a server: the loopback names, the host name and the FQDN.
 pub fn own_names() -> Vec<String> {
@@ -8,6 +11,13 @@ pub fn own_names() -> Vec<String> {
     names.extend(host_name());
     names.extend(full_name());
     names
+}
+
+/// The host of a URL, unless it is a wildcard address or a Unix socket.
+pub fn named_host(url: &Url) -> Option<String> {
+    let host = url.host();
+    let everywhere = host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified());
+    (!url.scheme.is_unix() && !host.is_empty() && !everywhere).then(|| host.to_owned())
 }
 
 pub fn host_name() -> Option<String> {

@@ -138,7 +138,7 @@ def remove_and_add_again(lab: Lab) -> None:
         eventually(may_not, its_admin, host, "put as root")
         may_not(its_admin, host, f"member add db3 --peer-urls https://{db3.address}:2380")
         eventually(OUTSIDE.fails, its_admin.renewal(host), "removed")
-    eventually(OUTSIDE.fails, SHOP.renewal(db3))
+    eventually(OUTSIDE.fails, SHOP.renewal(db3), "issues no certificates")
     db3.fails("etcd cert issue client intruder --role administrator", "removed")
     db3.fails("etcd rejoin", "member add")
     db1.has_voters(2)

@@ -334,8 +334,8 @@ fn next(pki: &Pki, destination: &Destination, purpose: Purpose, name: &str) -> V
                     format!(" --out {}", shell_path(trust.dir()))
                 };
                 next.push(format!(
-                    "unless that machine runs only a proxy: a member needs both a server and a peer \
-                     certificate; issue the other certificate with: {}{out}",
+                    "a member needs both a server and a peer certificate, but a proxy does not; for a \
+                     member, issue the other certificate with: {}{out}",
                     CertTask::Issue { kind, name, force: false, role: None }
                         .command(pki.layout().dir())
                 ));

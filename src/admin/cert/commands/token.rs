@@ -23,7 +23,7 @@ use etcd_installation::{Advice, CertTask, Installation};
 use etcd_net::transport::{TlsError, random};
 use etcd_pki::certs::{
     CertificateRole, Layout, Pki, Side, check_client_name, check_name, full_name, host_name,
-    own_names,
+    named_host, own_names,
 };
 use etcd_pki::issuer::{Addresses, PORT, Record, Role, Token, Tokens};
 
@@ -130,6 +130,7 @@ fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
     };
     pki.ca(Side::Client)?;
     if role == Role::Member { copied_ca::adopt(&pki) } else { copied_ca::refuse(pki.layout()) }?;
+    let warning = warning_of_greater_role(&pki, &name, client_role)?;
     let root = context::pin(pki.layout())?;
     let id = hex(&random::<8>()?);
     let secret = Zeroizing::new(random::<32>()?.to_vec());
@@ -169,7 +170,7 @@ fn create(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let installation = context::installation(pki.layout(), context);
     report.note_next(&next_steps(&token, &installation, pki.is_in_transition()?));
     warn_of_transition(&token, &pki, context, &mut report)?;
-    warn_of_greater_role(&token, &pki, &mut report)?;
+    warning.into_iter().for_each(|warning| report.warn(warning));
     Ok(report)
 }
 
@@ -183,20 +184,23 @@ fn client_role(word: &str) -> Result<Option<CertificateRole>, CommandError> {
 }
 
 /// A token with a lesser role takes nothing from the certificates that the name has already.
-fn warn_of_greater_role(token: &Token, pki: &Pki, report: &mut Report) -> Result<(), CommandError> {
-    let held = pki.valid()?.into_iter().filter(|(info, _)| info.name() == token.name);
-    let greatest = held.filter_map(|(info, _)| info.client_role()).max();
-    if let (Some(held), Some(given)) = (greatest, token.client_role)
-        && held > given
-    {
-        report.warn(format!(
-            "the present certificates of {:?} keep the role {held}; to end them, run `{}`, and then \
-             create a new token",
-            token.name,
-            CertTask::Revoke { serial: &token.name }.command(pki.layout().dir())
-        ));
-    }
-    Ok(())
+fn warning_of_greater_role(
+    pki: &Pki,
+    name: &str,
+    given: Option<CertificateRole>,
+) -> Result<Option<String>, CommandError> {
+    let Some(given) = given.filter(|role| *role < CertificateRole::Administrator) else {
+        return Ok(None);
+    };
+    let of_name = pki.valid()?.into_iter().filter(|(info, _)| info.name() == name);
+    let greatest = of_name.filter_map(|(info, _)| info.client_role()).max();
+    Ok(greatest.filter(|held| *held > given).map(|held| {
+        format!(
+            "the present certificates of {name:?} keep the role {held}; to end them, run `{}`, and \
+             then create a new token",
+            CertTask::Revoke { serial: name }.command(pki.layout().dir())
+        )
+    }))
 }
 
 /// Who a token is for, such as `client "shop" (application)`.
@@ -305,7 +309,7 @@ fn configured(layout: &Layout, context: &Context) -> Option<Addresses> {
     let config = Machine::find(layout.clone(), None, context).ok()?.config().ok()?;
     let addresses = Addresses::of_member(&config);
     let url = Url::parse(addresses.advertise.first()?).ok()?;
-    let host = super::init::named_host(&url)?;
+    let host = named_host(&url)?;
     (!own_names().contains(&host)).then_some(addresses)
 }
 

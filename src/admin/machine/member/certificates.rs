@@ -1,7 +1,6 @@
 //! The certificates of a member that joins or is repaired.
 
 use super::Member;
-use crate::cert::commands::init::named_host;
 use crate::cert::commands::renew;
 use crate::cert::context::{self, Context};
 use crate::error::CommandError;
@@ -15,7 +14,7 @@ use etcd_config::Config;
 use etcd_installation::{CertTask, Certificates};
 use etcd_pki::certs::{
     Action, Cas, CertError, Layout, MachineId, Pki, Present, Purpose, Reason, Side, Step,
-    TrustState, Verdict, Wanted, certificates_in, member_mark, own_names, verdict,
+    TrustState, Verdict, Wanted, certificates_in, member_mark, named_host, own_names, verdict,
 };
 use etcd_pki::issuer::{IssuerAddress, Token};
 

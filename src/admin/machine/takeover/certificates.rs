@@ -12,7 +12,7 @@ use futures::future::join_all;
 
 use super::Takeover;
 use super::old_member::{parse, usable_certificates};
-use crate::cert::commands::init::{self, OLD_CA, OLD_CA_KEY, described_set::Set, named_host};
+use crate::cert::commands::init::{self, OLD_CA, OLD_CA_KEY, described_set::Set};
 use crate::cert::context;
 use crate::error::CommandError;
 use crate::flags::SAN;
@@ -28,7 +28,7 @@ use etcd_installation::CertTask;
 use etcd_net::transport::connect_tcp;
 use etcd_pki::certs::{
     CertificateInfo, Key, KeyType, OldCa, Pki, Present, Purpose, RevocationList, ServerNames, Step,
-    cas_above, is_reserved, own_names,
+    cas_above, is_reserved, named_host, own_names,
 };
 use etcd_pki::issuer::{IssuerAddress, MAX_HOSTS, PORT, Token};
 use etcd_proto::enrol::Applicant;

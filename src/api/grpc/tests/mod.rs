@@ -180,7 +180,6 @@ fn backend(running: &Running, health: watch::Receiver<Health>) -> Backend {
         provider: Provider::Simple(running.reader.tokens()),
         passwords: Passwords::new(4),
         own_machine: None,
-        is_pod: false,
         certificates_name_users: false,
         verifies_certificates: false,
         compacts_automatically: false,

@@ -6,7 +6,6 @@ mod plan;
 mod summary;
 mod unused_flags;
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::args::Args;
@@ -30,7 +29,7 @@ use etcd_config::{self as config, Config};
 use etcd_installation::CertTask;
 use etcd_pki::certs::{
     ADMIN, Action, Layout, Leaf, Lifetimes, MachineId, Pki, Purpose, Side, Step, full_name,
-    host_name, member_mark, no_ca, own_names, separate_cas, write_all,
+    host_name, member_mark, named_host, no_ca, own_names, separate_cas, write_all,
 };
 use etcd_pki::issuer::{IssuerAddress, PORT};
 use etcd_storage::datadir;
@@ -472,13 +471,6 @@ fn wanted(config: &Config, more: &[String]) -> [(Purpose, Vec<String>); 3] {
         (Purpose::Peer, hosts([&member.initial_advertise_peer_urls, &member.listen_peer_urls])),
         (Purpose::Client, Vec::new()),
     ]
-}
-
-/// The host of a URL, unless it is a wildcard address or a Unix socket.
-pub(crate) fn named_host(url: &Url) -> Option<String> {
-    let host = url.host().trim_matches(['[', ']']);
-    let everywhere = host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified());
-    (!url.scheme.is_unix() && !host.is_empty() && !everywhere).then(|| host.to_owned())
 }
 
 /// Warns if an existing certificate that was kept is from another CA or lacks a SAN.

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use super::overview::{MemberProgress, Overview, describe};
 use super::{Local, TIMEOUT};
 use crate::args::Args;
-use crate::cert::commands::init::named_host;
 use crate::cert::context;
 use crate::error::CommandError;
 use crate::machine::systemctl;
@@ -13,7 +12,7 @@ use crate::report::Report;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::transition::Transition;
 use etcd_command::guard::{Harm, Plan};
-use etcd_pki::certs::{CertificateInfo, Pki};
+use etcd_pki::certs::{CertificateInfo, Pki, named_host};
 use etcd_pki::issuer::Cluster;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(2 * 60);
