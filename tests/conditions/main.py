@@ -90,7 +90,7 @@ class Comparison:
             print(f"not judged: {selected.text}: on real etcd, {pairs[0][1]}")
             return "not judged"
         worse = clearly_worse(median(ours), median(real))
-        verdict = f"FAILED by {' and '.join(worse)}" if worse else "passed"
+        verdict = f"FAILED: worse by {' and '.join(worse)}" if worse else "passed"
         print(f"{verdict}: {selected.text} ({len(pairs)}x): {side_by_side(median(ours), median(real))}")
         return "failed" if worse else "passed"
 

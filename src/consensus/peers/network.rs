@@ -36,6 +36,7 @@ use super::wire::{self, Malformed};
 use crate::applying::apply_thread::Work;
 use crate::applying::state_machine::SnapshotHandle;
 use crate::propose::proposer::Shared;
+use crate::raft::silence;
 use crate::raft::types::{Peer, TypeConfig, Vote, position};
 use etcd_base::telemetry::rate_limited_log::RateLimitedLog;
 use etcd_base::types::clock::unix_time;
@@ -255,7 +256,7 @@ impl PeerClient {
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Failed> {
         let stop = self.network.links.stop_token();
-        let ended = stop.until(tokio::time::timeout(limit, call)).await;
+        let ended = stop.until(silence::Timeout::after(limit, call)).await;
         match ended.ok_or_else(|| self.unreachable("this member is stopping"))? {
             Ok(reply) => reply.map_err(|status| self.failed(&status)),
             Err(_) => Err(self.timed_out(action, limit)),

@@ -11,5 +11,5 @@ pub(crate) mod progress;
 mod quorum_warning;
 pub(crate) mod raft_core;
 pub(crate) mod runtime;
-mod silence;
+pub(crate) mod silence;
 pub(crate) mod types;

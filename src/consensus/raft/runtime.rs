@@ -1,8 +1,9 @@
-//! The async runtime for openraft: tokio, with two changes.
+//! The async runtime for openraft: tokio, with three changes.
 //!
 //! openraft sleeps for a microsecond to batch log completions. tokio's timer would round that up to
-//! a millisecond, five times a WAL sync, so such short sleeps only yield. And the tasks that
-//! openraft spawns run joined in one tokio task with its core ([`joined`]).
+//! a millisecond, five times a WAL sync, so such short sleeps only yield. The tasks that openraft
+//! spawns run joined in one tokio task with its core ([`joined`]). And a pause of the process does
+//! not end the calls that are under way ([`Timeout`]).
 
 use std::future::Future;
 use std::pin::Pin;
@@ -13,6 +14,7 @@ use futures::FutureExt;
 use openraft::{AsyncRuntime, OptionalSend};
 use tokio::sync::oneshot;
 
+use super::silence::{Elapsed, Timeout};
 use etcd_base::tasks::joined;
 
 type Tokio = openraft_rt_tokio::TokioRuntime;
@@ -29,8 +31,8 @@ impl AsyncRuntime for Runtime {
     type JoinHandle<T: OptionalSend + 'static> = Joined<T>;
     type Sleep = Sleep;
     type Instant = Instant;
-    type TimeoutError = <Tokio as AsyncRuntime>::TimeoutError;
-    type Timeout<R, F: Future<Output = R> + OptionalSend> = <Tokio as AsyncRuntime>::Timeout<R, F>;
+    type TimeoutError = Elapsed;
+    type Timeout<R, F: Future<Output = R> + OptionalSend> = Timeout<F>;
     type ThreadLocalRng = <Tokio as AsyncRuntime>::ThreadLocalRng;
     type Mpsc = <Tokio as AsyncRuntime>::Mpsc;
     type Watch = <Tokio as AsyncRuntime>::Watch;
@@ -68,14 +70,15 @@ impl AsyncRuntime for Runtime {
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        Tokio::timeout(duration, future)
+        Timeout::after(duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
         deadline: Self::Instant,
         future: F,
     ) -> Self::Timeout<R, F> {
-        Tokio::timeout_at(deadline, future)
+        let now = <Instant as openraft::Instant>::now();
+        Timeout::by_the_clock(openraft::Instant::saturating_duration_since(&deadline, now), future)
     }
 
     fn is_panic(_: &Panicked) -> bool {

@@ -3,9 +3,14 @@
 //! After a pause of the virtual machine or the cgroup, their messages may be waiting unread, or
 //! they were paused as well. The Go etcd counts ticks, and so does not see such a pause either.
 
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep, sleep};
+
+/// A timeout runs in this many parts. A pause of any length uses up at most one of them.
+const PARTS: u32 = 4;
 
 pub(super) struct Silence<T> {
     /// The longest time between two checks while the process runs.
@@ -33,9 +38,64 @@ impl<T: PartialEq> Silence<T> {
     }
 }
 
+/// Like tokio's timeout, but a call that is under way during a pause still gets its response.
+pub(crate) struct Timeout<F> {
+    future: Pin<Box<F>>,
+    timer: Pin<Box<Sleep>>,
+    part: Duration,
+    /// Those after the part that `timer` measures.
+    parts_left: u32,
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the deadline has elapsed")]
+pub(crate) struct Elapsed;
+
+impl<F> Timeout<F> {
+    pub(crate) fn after(limit: Duration, future: F) -> Self {
+        let part = limit / PARTS;
+        let timer = Box::pin(sleep(part));
+        Self { future: Box::pin(future), timer, part, parts_left: PARTS - 1 }
+    }
+
+    /// For a deadline that is a point in time, which no pause moves.
+    pub(super) fn by_the_clock(limit: Duration, future: F) -> Self {
+        Self { future: Box::pin(future), timer: Box::pin(sleep(limit)), part: limit, parts_left: 0 }
+    }
+}
+
+impl<F: Future> Future for Timeout<F> {
+    type Output = Result<F::Output, Elapsed>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        if let Poll::Ready(output) = self.future.as_mut().poll(context) {
+            return Poll::Ready(Ok(output));
+        }
+        loop {
+            ready!(self.timer.as_mut().poll(context));
+            let Some(parts_left) = self.parts_left.checked_sub(1) else {
+                return Poll::Ready(Err(Elapsed));
+            };
+            self.parts_left = parts_left;
+            let end = Instant::now() + self.part;
+            self.timer.as_mut().reset(end);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_call_outlasts_a_pause_and_still_ends() {
+        let limit = Duration::from_millis(40);
+        let call = Timeout::after(limit, std::future::pending::<()>());
+        std::thread::sleep(2 * limit);
+        let resumed = Instant::now();
+        assert_eq!(call.await, Err(Elapsed));
+        assert!(resumed.elapsed() >= limit * 3 / 4);
+    }
 
     #[test]
     fn a_pause_counts_as_one_interval() {
