@@ -6,9 +6,9 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use super::cert::commands as cert;
-use super::cert::explain;
-use super::handler::warn_of_variables;
+use super::commands::cert::{self, explain};
+use super::commands::handler::warn_of_variables;
+use super::commands::{init, join, rejoin, setup_unit, token_input};
 use super::{machine, preflight};
 use etcd_base::args::Dialect;
 use etcd_base::types::version::Level;
@@ -33,18 +33,18 @@ pub(crate) static ETCD: Tool = Tool {
 /// `etcd help` and `etcd cert --help` list the commands in this order.
 static COMMANDS: &[&Command] = &[
     &Command { takes_server_flags: true, ..command("", "Starts a server") },
-    &Command { path: "init", ..cert::init::COMMAND },
-    &Command { path: "join", ..machine::join::COMMAND },
+    &Command { path: "init", ..init::COMMAND },
+    &Command { path: "join", ..join::COMMAND },
     &Command { path: "leave", ..machine::leave::COMMAND },
-    &machine::rejoin::COMMAND,
+    &rejoin::COMMAND,
     #[cfg(feature = "tools")]
     &machine::recovery::COMMAND,
     &machine::prepare::COMMAND,
     &cert::GROUP,
-    &cert::init::COMMAND,
+    &init::COMMAND,
     &cert::serve::COMMAND,
     &cert::token::COMMAND,
-    &machine::join::COMMAND,
+    &join::COMMAND,
     &machine::leave::COMMAND,
     &cert::issue::COMMAND,
     &cert::status::COMMAND,
@@ -84,7 +84,7 @@ static COMMANDS: &[&Command] = &[
     },
     &super::config::change::SET,
     &super::config::change::UNSET,
-    &super::config::setup::COMMAND,
+    &setup_unit::COMMAND,
     &command("discovery", "Runs the discovery service"),
     &Command {
         takes_server_flags: true,
@@ -135,7 +135,7 @@ pub fn run(
     }
     Some(finish(parse(command, Level::default(), words).and_then(|found| {
         let Some((command, run, mut parsed)) = found else { return Ok(()) };
-        machine::token_input::hide_argument(&parsed, arguments)
+        token_input::hide_argument(&parsed, arguments)
             .map_err(|error| usage_error(command, Level::default(), words, error))?;
         let env = env.into_iter().collect();
         warn_of_variables(command, &parsed.values, &env);

@@ -14,15 +14,13 @@
 )]
 
 pub mod application;
-mod args;
 pub mod cert;
 pub mod checklist;
+mod commands;
 pub mod config;
 pub mod daemon;
 pub mod daemon_help;
 mod error;
-mod flags;
-mod handler;
 pub mod key_advice;
 pub mod label_pods;
 mod machine;
@@ -31,5 +29,6 @@ pub mod reload;
 mod report;
 pub mod user_certificate;
 
+pub use commands::cert::GROUP as CERT_COMMANDS;
 pub use machine::settings::is_foreign;
 pub use machine::takeover::saved::Unfinished;

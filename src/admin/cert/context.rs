@@ -1,29 +1,19 @@
-//! Helpers that several `etcd cert` commands share: directories, owners, flag values and
-//! formatting.
+//! Helpers that several `etcd cert` commands share: directories, owners and formatting.
 
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::args::Args;
 use crate::cert::gitignore;
 use crate::error::CommandError;
-use crate::flags::{ADDRESS, PKI_DIR};
-use crate::machine::Machine;
-use crate::machine::settings::is_foreign;
-use crate::user_certificate;
-use etcd_base::args::Flag;
-use etcd_base::types::certificate::{GENERATION_DOMAIN, HOLDER_DOMAIN, is_role_mark};
 use etcd_base::types::hash::sha256;
 use etcd_base::types::pki_files::DEFAULT_DIR;
 use etcd_base::types::shell::{shell_path, shell_word};
 use etcd_base::types::url::Url;
-use etcd_command::guard::DRY_RUN;
 use etcd_command::runtime;
-use etcd_installation::{CertTask, Installation, RotationStep, restore_pki_directories};
+use etcd_installation::{CertTask, RotationStep};
 use etcd_pki::certs::{
-    CertError, CertificateInfo, Files, Layout, Lifetimes, Owner, Pki, Purpose,
-    make_dir as make_cert_dir, read_pem,
+    CertError, CertificateInfo, Files, Layout, Owner, Pki, Purpose, make_dir as make_cert_dir,
+    read_pem,
 };
 use etcd_pki::issuer::{AllIssuers, Removed, current_removal};
 
@@ -44,62 +34,6 @@ impl Context {
     pub(crate) fn variable(&self, name: &str) -> Option<&str> {
         self.env.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
-}
-
-/// The directory that `--pki-dir` names, or the default.
-pub(crate) fn layout(args: &Args) -> Result<Layout, CommandError> {
-    let dir = args.get(&PKI_DIR).unwrap_or(DEFAULT_DIR);
-    Ok(Layout::of(&absolute(dir)?))
-}
-
-/// The directory in the user's home, if no other is named and this user may not write to the
-/// default one.
-pub(crate) fn home_layout(args: &Args, context: &Context) -> Option<Layout> {
-    let is_own = rustix::process::geteuid().is_root()
-        || rustix::fs::access(DEFAULT_DIR, rustix::fs::Access::WRITE_OK).is_ok();
-    let home = user_certificate::layout(|name| context.variable(name));
-    home.filter(|_| !is_own && args.get(&PKI_DIR).is_none())
-}
-
-/// Like [`layout`], but the directory in the user's home if that is where it has joined.
-pub(crate) fn own_layout(args: &Args, context: &Context) -> Result<Layout, CommandError> {
-    let home = home_layout(args, context).filter(|home| home.root().exists());
-    home.map_or_else(|| layout(args), Ok)
-}
-
-/// The value of `--address`, validated.
-pub(crate) fn address(args: &Args) -> Result<Option<&str>, CommandError> {
-    let Some(host) = args.get(&ADDRESS) else { return Ok(None) };
-    let is_name =
-        host.chars().all(|letter| letter.is_ascii_alphanumeric() || "-.".contains(letter));
-    let problem = match host.parse::<IpAddr>() {
-        Ok(address) if address.is_unspecified() => {
-            "is not an address that other machines can reach"
-        }
-        Ok(_) if is_foreign(&Url::https(host, 0)) => {
-            "is not an address of this machine; `ip address` lists them"
-        }
-        Err(_) if !is_name => {
-            "is neither a host name nor an address; write it without scheme and port"
-        }
-        _ => return Ok(Some(host)),
-    };
-    Err(CommandError::Usage(format!("--address: {host:?} {problem}")))
-}
-
-/// The service's certificate directory: `--pki-dir`, else `ETCD_PKI_DIR`, else the default. An
-/// empty variable also yields the default: it only stops the server from finding certificates by
-/// itself, and they may still be named one by one.
-pub(crate) fn service_layout(args: &Args, context: &Context) -> Result<Layout, CommandError> {
-    let dir = args.get(&PKI_DIR).or(context.variable("ETCD_PKI_DIR"));
-    let dir = dir.filter(|dir| !dir.is_empty()).unwrap_or(DEFAULT_DIR);
-    Ok(Layout::of(&absolute(dir)?))
-}
-
-/// The installation that uses the certificates of `layout`, for which advice is rendered.
-pub(crate) fn installation(layout: &Layout, context: &Context) -> Installation {
-    let machine = Machine::find(layout.clone(), None, context);
-    machine.map_or_else(|_| Installation::unknown(), |machine| machine.installation)
 }
 
 /// Creates a certificate directory if it is missing, and returns the owner for files in it. The top
@@ -123,16 +57,6 @@ pub(crate) fn make_dir(layout: &Layout, dir: &Path) -> Result<Option<Owner>, Com
 /// Makes a path absolute, because it is printed in commands that may be run elsewhere.
 pub(crate) fn absolute(path: &str) -> Result<PathBuf, CommandError> {
     std::path::absolute(path).map_err(|error| CommandError::Failed(format!("{path}: {error}")))
-}
-
-/// Comes before CA keys arrive. Without the issuer's directory, they would land in the server's.
-pub(crate) fn restore_package_directories(args: &Args) -> Result<(), CommandError> {
-    let layout = layout(args)?;
-    let is_dry_run = args.declares(&DRY_RUN) && args.on(&DRY_RUN);
-    if is_default_dir(&layout) && rustix::process::geteuid().is_root() && !is_dry_run {
-        restore_pki_directories().map_err(CommandError::Failed)?;
-    }
-    Ok(())
 }
 
 pub(crate) fn is_default_dir(layout: &Layout) -> bool {
@@ -161,36 +85,6 @@ pub(crate) fn root_key_advice(layout: &Layout) -> Option<String> {
         CertTask::RotateCas(RotationStep::Start).command(layout.dir())
     );
     key.exists().then_some(text)
-}
-
-/// The validity period for leaf certificates: the flag's value, or the default.
-pub(crate) fn leaf_ttl(args: &Args, flag: &Flag<String>) -> Result<Duration, CommandError> {
-    let life = args.ttl(flag)?;
-    Ok(life.unwrap_or(Lifetimes::default().leaf))
-}
-
-/// The host names and IP addresses of a `--san` flag, validated.
-pub(crate) fn sans(args: &Args, flag: &Flag<Vec<String>>) -> Result<Vec<String>, CommandError> {
-    let names = args.list(flag);
-    let states_holder =
-        |name: &&String| [HOLDER_DOMAIN, GENERATION_DOMAIN].iter().any(|it| name.ends_with(it));
-    if let Some(name) = names.iter().find(states_holder) {
-        return Err(CommandError::Usage(format!(
-            "--san: {name:?} states the holder of another certificate; leave the name out"
-        )));
-    }
-    if let Some(name) = names.iter().find(|name| is_role_mark(name)) {
-        return Err(CommandError::Usage(format!(
-            "--san: {name:?} would state a role, which only --role does; leave the name out"
-        )));
-    }
-    let letter = |letter: char| letter.is_ascii_alphanumeric() || "-_.*".contains(letter);
-    match names.iter().find(|name| name.parse::<IpAddr>().is_err() && !name.chars().all(letter)) {
-        None => Ok(names),
-        Some(name) => Err(CommandError::Usage(format!(
-            "--san: {name:?} is neither a host name nor an address; write it without scheme and port"
-        ))),
-    }
 }
 
 pub(crate) fn purpose(word: &str) -> Result<Purpose, CommandError> {
@@ -249,20 +143,6 @@ pub(crate) fn pin(layout: &Layout) -> Result<Vec<u8>, CommandError> {
         .first()
         .ok_or_else(|| CommandError::Failed(format!("{} is empty", path.display())))?;
     Ok(sha256(&root.spki))
-}
-
-/// Like [`layout`], for a command that acts as the member.
-pub(crate) fn readable_layout(args: &Args) -> Result<Layout, CommandError> {
-    let layout = layout(args)?;
-    if std::fs::read_dir(layout.dir())
-        .is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
-    {
-        let dir = layout.dir().display();
-        return Err(CommandError::Failed(format!(
-            "the current user has no permission to read {dir}; run the command as root"
-        )));
-    }
-    Ok(layout)
 }
 
 pub(crate) fn block_on<T>(job: impl Future<Output = T>) -> Result<T, CommandError> {

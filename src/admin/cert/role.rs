@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::args::Args;
+use crate::commands::args::Args;
 use crate::error::CommandError;
 use etcd_base::args::Flag;
 use etcd_pki::certs::{

@@ -4,10 +4,10 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use super::problems::Problems;
-use crate::args::Args;
 use crate::cert::context::{self, Context};
+use crate::commands::args::Args;
+use crate::commands::handler::{command, perform_as};
 use crate::error::CommandError;
-use crate::handler::{command, perform_as};
 use crate::machine::{read_settings, service, systemctl, write_keeping_access};
 use crate::report::Report;
 use etcd_base::args::flags;

@@ -3,7 +3,6 @@
 
 pub(crate) mod change;
 pub(crate) mod problems;
-pub(crate) mod setup;
 
 use std::ffi::OsString;
 use std::fmt::Write as _;

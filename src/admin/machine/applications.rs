@@ -14,10 +14,10 @@ use serde_json::json;
 
 use super::systemctl;
 use crate::application::{Application, DEFAULT_DIR, files_in, protected};
-use crate::args::Args;
 use crate::cert::{context, role};
+use crate::commands::args::Args;
+use crate::commands::flags::PKI_DIR;
 use crate::error::CommandError;
-use crate::flags::PKI_DIR;
 use crate::report::Report;
 use etcd_base::args::{Flag, flags};
 use etcd_base::files::{Resolved, parent};
@@ -55,12 +55,12 @@ fn registry(args: &Args) -> Result<PathBuf, CommandError> {
 }
 
 /// Whether the command line has a flag of an application.
-pub(super) fn is_requested(args: &Args) -> bool {
+pub(crate) fn is_requested(args: &Args) -> bool {
     FLAGS.iter().any(|flag| args.is_given(flag))
 }
 
 /// Whether the directory is, or lies in, that of a member. No application can have it.
-pub(super) fn is_members(layout: &Layout) -> bool {
+pub(crate) fn is_members(layout: &Layout) -> bool {
     layout.dir().starts_with(pki_files::DEFAULT_DIR)
         || layout.has_ca()
         || layout.pair(Purpose::Peer, "").certificate.exists()
@@ -92,7 +92,7 @@ impl Registration {
     }
 
     /// For a client that has its certificate already, which belongs to the owner of the directory.
-    pub(super) fn for_owner_of(
+    pub(crate) fn for_owner_of(
         name: &str,
         layout: &Layout,
         args: &Args,

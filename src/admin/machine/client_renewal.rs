@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use super::applications::{self, Registration};
 use super::systemctl;
-use crate::args::Args;
-use crate::cert::context::{self, Context};
+use crate::cert::context::Context;
+use crate::commands::args::Args;
 use crate::error::CommandError;
 use crate::report::Report;
 use etcd_base::types::pki_files::DEFAULT_DIR;
@@ -48,7 +48,7 @@ impl Situation<'_> {
     }
 }
 
-pub(super) struct ClientRenewal<'a> {
+pub(crate) struct ClientRenewal<'a> {
     name: &'a str,
     layout: &'a Layout,
     args: &'a Args,
@@ -58,14 +58,14 @@ pub(super) struct ClientRenewal<'a> {
 }
 
 impl<'a> ClientRenewal<'a> {
-    pub(super) fn of(name: &'a str, layout: &'a Layout, args: &'a Args, context: &Context) -> Self {
+    pub(crate) fn of(name: &'a str, layout: &'a Layout, args: &'a Args, context: &Context) -> Self {
         let package = super::service(context).ok().flatten();
         let package =
             package.filter(|package| package.has_unit(MACHINE_TIMER) && systemctl::is_booted());
         let is_root = rustix::process::geteuid().is_root();
         let situation = Situation {
             dir: layout.dir(),
-            is_in_home: context::home_layout(args, context).is_some(),
+            is_in_home: args.home_layout(context).is_some(),
             is_root,
             timers_dir: package
                 .as_ref()
@@ -76,7 +76,7 @@ impl<'a> ClientRenewal<'a> {
     }
 
     /// Whether [`Self::arrange`] would change anything.
-    pub(super) fn is_outdated(&self) -> Result<bool, CommandError> {
+    pub(crate) fn is_outdated(&self) -> Result<bool, CommandError> {
         match self.renewer {
             Renewer::MachineTimer => Ok(self.is_root && systemctl::is_disabled(MACHINE_TIMER)),
             Renewer::ApplicationsTimer => {
@@ -88,7 +88,7 @@ impl<'a> ClientRenewal<'a> {
 
     /// Returns what is left to do. The client has its certificate by now, so nothing here fails the
     /// join.
-    pub(super) fn arrange(&self, steps: &mut Vec<Step>, report: &mut Report) -> Option<String> {
+    pub(crate) fn arrange(&self, steps: &mut Vec<Step>, report: &mut Report) -> Option<String> {
         let arranged = match self.renewer {
             Renewer::Etcdctl => return None,
             Renewer::MachineTimer if self.is_root => {

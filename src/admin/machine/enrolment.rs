@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::joined::{Joined, how_to_rejoin};
 use super::waiting::call_issuer;
-use crate::args::Args;
 use crate::cert::context::{self, Context};
+use crate::commands::args::Args;
 use crate::error::CommandError;
 use etcd_base::files::Resolved;
 use etcd_base::types::hash::sha256;
@@ -285,7 +285,7 @@ impl Root {
         } else if certificates_in(&layout.root()).iter().any(|it| sha256(&it.spki) == token.root) {
             Self::Same
         } else if layout.issuer().is_file()
-            && (!layout.has_ca() || super::join::member_of_others(layout).is_some())
+            && (!layout.has_ca() || crate::commands::join::member_of_others(layout).is_some())
         {
             Self::MaybeRotated
         } else {

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 
-use crate::args::Args;
 use crate::cert::context::{self, Context};
+use crate::commands::args::Args;
 use crate::error::CommandError;
 use crate::report::Report;
 use etcd_base::types::transition;
@@ -32,19 +32,19 @@ impl Joined {
     }
 
     /// A damaged file only means that the issuer decides about the token.
-    pub(super) fn read(layout: &Layout) -> Self {
+    pub(crate) fn read(layout: &Layout) -> Self {
         read_json(&Self::path(layout)).ok().flatten().unwrap_or_default()
     }
 
-    pub(super) fn has(&self, token: &Token) -> bool {
+    pub(crate) fn has(&self, token: &Token) -> bool {
         self.tokens.contains(&token.id)
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.tokens.is_empty()
     }
 
-    pub(super) fn add(layout: &Layout, token: &Token) -> Result<(), CertError> {
+    pub(crate) fn add(layout: &Layout, token: &Token) -> Result<(), CertError> {
         let mut joined = Self::read(layout);
         joined.tokens.insert(token.id.clone());
         write_json(&Self::path(layout), &joined, Owner::of(layout.dir())?)
@@ -58,7 +58,7 @@ impl Joined {
 }
 
 impl Report {
-    pub(super) fn enrolled(&mut self, name: &str, role: Role) {
+    pub(crate) fn enrolled(&mut self, name: &str, role: Role) {
         self.set("enrolled", true.into());
         self.set("name", name.into());
         self.set("role", role.as_str().into());
@@ -66,7 +66,7 @@ impl Report {
 }
 
 /// The issuers at `address` that respond, with what they publish.
-pub(super) async fn responding(address: &IssuerAddress) -> Vec<(Url, FollowAnswer)> {
+pub(crate) async fn responding(address: &IssuerAddress) -> Vec<(Url, FollowAnswer)> {
     let calls = address.issuers.iter().map(async |url| {
         Some((url.clone(), follow(address, url, FollowRequest::default()).await.ok()?))
     });
@@ -74,7 +74,7 @@ pub(super) async fn responding(address: &IssuerAddress) -> Vec<(Url, FollowAnswe
 }
 
 /// Why one of these certificates, each with the hosts that it must name, needs more than its renewal.
-pub(super) fn certificate_problem(
+pub(crate) fn certificate_problem(
     layout: &Layout,
     wanted: &[(Files, Vec<String>)],
     args: &Args,
@@ -112,12 +112,12 @@ pub(super) fn certificate_problem(
     Ok(None)
 }
 
-pub(super) fn kept(files: &Files) -> Step {
+pub(crate) fn kept(files: &Files) -> Step {
     Step { path: files.certificate.clone(), action: Action::Kept, what: "still valid".to_owned() }
 }
 
 /// How the member `name` gets into a cluster that exists; the end of a sentence.
-pub(super) fn how_to_rejoin(name: &str, layout: &Layout) -> String {
+pub(crate) fn how_to_rejoin(name: &str, layout: &Layout) -> String {
     let create = CertTask::CreateMemberToken { name, can_issue: true, standby: false };
     format!(
         "run {} on a member that has the CA keys, and then run `{}` on this machine",

@@ -1,10 +1,10 @@
 //! The member through which `etcd leave` and `etcd cert revoke` find the cluster of their CA.
 
 use super::Machine;
-use crate::args::Args;
-use crate::cert::context::{self, Context};
+use crate::cert::context::Context;
+use crate::commands::args::Args;
+use crate::commands::flags::PKI_DIR;
 use crate::error::CommandError;
-use crate::flags::PKI_DIR;
 use etcd_base::args::Flag;
 use etcd_config::Config;
 use etcd_installation::{Certificates, Installation};
@@ -23,7 +23,7 @@ pub(crate) const ENDPOINTS: Flag<Vec<String>> = Flag::new(
 
 /// Without `--pki-dir`, a `--config-file` also says where the certificates are.
 pub(crate) fn machine(args: &Args, context: &Context) -> Result<Machine, CommandError> {
-    let layout = context::layout(args)?;
+    let layout = args.layout()?;
     let Some(file) = args.get(&CONFIG_FILE) else { return Machine::find(layout, None, context) };
     let mut machine = Machine::to_repair(layout.clone(), Some(file), &[], context)?;
     machine.config()?;

@@ -3,10 +3,9 @@
 
 pub(crate) mod applications;
 mod by_flags;
-mod client_renewal;
+pub(crate) mod client_renewal;
 mod clone;
 pub(crate) mod enrolment;
-pub(crate) mod join;
 pub(crate) mod joined;
 pub(crate) mod leave;
 pub(crate) mod local_member;
@@ -18,11 +17,9 @@ pub(crate) mod policy;
 pub(crate) mod prepare;
 #[cfg(feature = "tools")]
 pub(crate) mod recovery;
-pub(crate) mod rejoin;
 pub(crate) mod settings;
 pub(crate) mod systemctl;
 pub(crate) mod takeover;
-pub(crate) mod token_input;
 pub(crate) mod voters;
 mod waiting;
 
@@ -31,8 +28,8 @@ use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::cert::commands::init;
 use crate::cert::context::{self, Context};
+use crate::cert::machine_set;
 use crate::config::change;
 use crate::error::CommandError;
 use etcd_base::files::{Access, Replacement, parent, replace};
@@ -41,7 +38,7 @@ use etcd_config::stack::Layer;
 use etcd_config::{Config, Launch, Loaded};
 use etcd_installation::{Advice, Certificates, Change, Edit, Installation, Syntax};
 use etcd_pki::certs::{Action, CertError, Layout, Side, Step, read};
-use settings::{DATA_DIR, NEAR_QUOTA, STANDBY, Settings};
+use settings::{DATA_DIR, INITIAL_CLUSTER, NEAR_QUOTA, STANDBY, Settings};
 
 pub(crate) struct Machine {
     pub(crate) layout: Layout,
@@ -57,6 +54,12 @@ pub(crate) struct Machine {
 /// `None` if `etcd.service` is not installed.
 pub(crate) fn service(context: &Context) -> Result<Option<Installation>, CommandError> {
     Installation::of_service(context.variable("SYSTEMD_UNIT_PATH")).map_err(CommandError::Failed)
+}
+
+/// The installation that uses the certificates of `layout`, for which advice is rendered.
+pub(crate) fn installation(layout: &Layout, context: &Context) -> Installation {
+    let machine = Machine::find(layout.clone(), None, context);
+    machine.map_or_else(|_| Installation::unknown(), |machine| machine.installation)
 }
 
 fn by_hand(flags: impl IntoIterator<Item = String>, context: &Context) -> Installation {
@@ -89,7 +92,7 @@ impl Machine {
             }
         }
         let named = file.exists().then(|| file_flag(&file));
-        let installation = by_hand(init::flags(&layout).into_iter().chain(named), context);
+        let installation = by_hand(machine_set::flags(&layout).into_iter().chain(named), context);
         Ok(Self::new(layout, file, installation))
     }
 
@@ -204,6 +207,26 @@ impl Machine {
         };
         settings.set(DATA_DIR, dir.display().to_string());
         Ok(())
+    }
+
+    /// The name, data directory and URLs of a first member. `config` includes the server's `flags`.
+    pub(crate) fn first_settings(
+        &self,
+        config: &Config,
+        flags: &[String],
+        address: Option<&str>,
+    ) -> Result<Settings, CommandError> {
+        let mut settings = Settings::of(config).secured();
+        if !names(flags, DATA_DIR) {
+            self.choose_data_dir(&mut settings, &config.member.name)?;
+        }
+        if let Some(host) = address {
+            settings.move_to(config, host);
+        }
+        if !names(flags, INITIAL_CLUSTER) && config.cluster.initial_members.len() == 1 {
+            settings.list_self(config);
+        }
+        Ok(settings)
     }
 
     fn usual_data_dir(&self, name: &str) -> PathBuf {
@@ -356,6 +379,11 @@ impl Machine {
         }
         Ok(())
     }
+}
+
+/// Whether the words of a command line have this flag.
+pub(crate) fn names(words: &[String], flag: &str) -> bool {
+    words.iter().any(|word| word.trim_start_matches('-').split('=').next() == Some(flag))
 }
 
 fn names_data_dir(config: &Config) -> bool {

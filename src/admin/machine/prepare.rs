@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use zeroize::Zeroizing;
 
-use crate::args::Args;
 use crate::cert::context::{self, Context, timestamp};
 use crate::cert::gitignore;
+use crate::commands::args::Args;
+use crate::commands::handler::{command, perform_as};
 use crate::error::CommandError;
-use crate::handler::{command, perform_as};
 use crate::report::Report;
 use etcd_base::args::flags;
 use etcd_base::types::url::Url;

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use super::join::TIMEOUT;
-use crate::args::Args;
+use crate::commands::args::Args;
+use crate::commands::join::TIMEOUT;
 use crate::error::CommandError;
 use etcd_pki::issuer::{IssuerError, Token};
 

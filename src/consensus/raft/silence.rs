@@ -88,6 +88,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    #[expect(clippy::disallowed_methods, reason = "a blocked thread stands for a paused process")]
     async fn a_call_outlasts_a_pause_and_still_ends() {
         let limit = Duration::from_millis(40);
         let call = Timeout::after(limit, std::future::pending::<()>());

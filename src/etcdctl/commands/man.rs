@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::ETCDCTL;
 use crate::commands::command;
-use etcd_admin::cert::GROUP as CERT;
+use etcd_admin::CERT_COMMANDS as CERT;
 use etcd_admin::daemon::member_commands;
 use etcd_base::args::{Kind, Spec};
 use etcd_base::types::version::Level;

@@ -5,11 +5,11 @@ mod this_machine;
 
 use std::time::{Duration, Instant};
 
-use crate::args::Args;
-use crate::cert::commands::{revoke, setup};
 use crate::cert::context::{self, Context};
+use crate::commands::args::Args;
+use crate::commands::cert::{revoke, setup};
+use crate::commands::handler::{command, perform_as};
 use crate::error::CommandError;
-use crate::handler::{command, perform_as};
 use crate::machine::Machine;
 use crate::machine::local_member::{self, CONFIG_FILE, ENDPOINTS};
 use crate::machine::voters::Voters;

@@ -1,8 +1,8 @@
 //! Keeps a command that is meant for a lost machine from removing its successor.
 
 use super::{Departure, FORCE};
-use crate::cert::commands::revoke;
 use crate::cert::context;
+use crate::commands::cert::revoke;
 use crate::error::CommandError;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::hex::hex;

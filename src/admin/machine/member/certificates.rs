@@ -1,10 +1,10 @@
 //! The certificates of a member that joins or is repaired.
 
 use super::Member;
-use crate::cert::commands::renew;
 use crate::cert::context::{self, Context};
+use crate::commands::cert::renew;
+use crate::commands::flags::SAN;
 use crate::error::CommandError;
-use crate::flags::SAN;
 use crate::machine::Machine;
 use crate::report::Report;
 use etcd_base::types::url::Url;
@@ -21,7 +21,7 @@ use etcd_pki::issuer::{IssuerAddress, Token};
 impl Member<'_> {
     /// The hosts that the server's and the peer certificate must name.
     pub(super) fn hosts(&self) -> Result<[(Purpose, Vec<String>); 2], CommandError> {
-        Ok(hosts_of(&self.wanted()?, &context::sans(self.args, &SAN)?))
+        Ok(hosts_of(&self.wanted()?, &self.args.sans(&SAN)?))
     }
 
     /// The hosts of the URLs, and all other names under which this machine is known.

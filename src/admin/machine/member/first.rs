@@ -1,17 +1,15 @@
 //! The first machine of a prepared cluster. Its token cannot say whether the cluster was bootstrapped
 //! before, so the CA keys stay in the token until all other machines wait without data.
 
-use std::ffi::OsString;
 use std::time::Duration;
 
 use super::Member;
 use super::prepared::check_expiry;
-use crate::args::Args;
-use crate::cert::commands::init;
 use crate::cert::context;
+use crate::cert::machine_set::{self, Options};
+use crate::commands::flags::NOW;
+use crate::commands::join::TIMEOUT;
 use crate::error::CommandError;
-use crate::flags::NOW;
-use crate::machine::join::TIMEOUT;
 use crate::machine::joined::{how_to_rejoin, responding};
 use crate::machine::settings::{INITIAL_CLUSTER, INITIAL_STATE, NEAR_QUOTA};
 use crate::machine::systemctl;
@@ -19,8 +17,7 @@ use crate::machine::waiting::{DEFAULT_TIMEOUT, Waiting};
 use crate::report::Report;
 use etcd_base::tasks::Supervisor;
 use etcd_base::types::clock::unix_time;
-use etcd_command::go_flags::parse;
-use etcd_pki::certs::{Layout, Lifetimes, Pki};
+use etcd_pki::certs::{Layout, Pki};
 use etcd_pki::issuer::{FirstToken, IssuerAddress, RollCall, Token};
 
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,9 +29,7 @@ impl Member<'_> {
         first: FirstToken<'_>,
     ) -> Result<Report, CommandError> {
         let key_type = self.args.key_type()?;
-        let issuers = token.issuers.iter().map(|url| format!("--issuer={url}"));
-        let words: Vec<OsString> = issuers.map(Into::into).collect();
-        let of_init = Args::from(parse(&init::COMMAND, &words).map_err(CommandError::Usage)?);
+        let options = Options { issuers: token.issuers.clone(), ..Options::default() };
         context::block_on(async {
             let supervisor = Supervisor::new();
             let outcome = self.await_others(token, first, &supervisor).await;
@@ -50,10 +45,9 @@ impl Member<'_> {
         let config = self.wanted()?;
         let mut pki = Pki::open(Layout::of(self.machine.layout.dir()), now)?;
         pki.set_key_type(key_type);
-        let made =
-            init::make(&pki, &config, &of_init, Lifetimes::default(), true, &mut self.report)?;
+        let made = machine_set::make(&pki, &config, &options, true, &mut self.report)?;
         self.steps.extend(made);
-        init::mark_as_member(&pki, &config)?;
+        machine_set::mark_as_member(&pki, &config)?;
         // The units need the lock.
         drop(pki);
 

@@ -13,14 +13,14 @@ mod spent_token;
 
 use super::clone::{self, Original};
 use super::enrolment::{Enrolment, NewKeys, Root, other_root};
-use crate::args::Args;
 use crate::cert::context::{self, Context};
-use crate::error::CommandError;
-use crate::flags::{NOW, SAN};
-use crate::machine::Machine;
-use crate::machine::join::{
+use crate::commands::args::Args;
+use crate::commands::flags::{NOW, SAN};
+use crate::commands::join::{
     CLIENT_URL, CONFIG_OUT, DATA_DIR, FORCE, PEER_URL, TIMEOUT, member_of_others,
 };
+use crate::error::CommandError;
+use crate::machine::Machine;
 use crate::machine::joined::how_to_rejoin;
 use crate::machine::local_member::CONFIG_FILE;
 use crate::machine::policy::Adoption;
@@ -68,7 +68,7 @@ impl<'a> Member<'a> {
         context: &'a Context,
     ) -> Result<Self, CommandError> {
         args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
-        let layout = context::layout(args)?;
+        let layout = args.layout()?;
         let consent = args.consent()?;
         // The guard needs the settings of a member with peers, so an invalid file is an error there.
         let keeps_file = consent.dry_run
@@ -144,7 +144,7 @@ impl<'a> Member<'a> {
         let is_new = self.token.is_some() && peers.iter().all(|url| url.host() == "localhost");
         let has_moved = present.member.listen_peer_urls.iter().any(is_foreign);
         let is_named = args.get(&PEER_URL).is_some() && args.get(&CLIENT_URL).is_some();
-        match context::address(args)?.or(self.source.as_deref().filter(|_| is_new || has_moved)) {
+        match args.address()?.or(self.source.as_deref().filter(|_| is_new || has_moved)) {
             Some(_) if !self.settings.is_secure() => {
                 let hint = "this member has URLs without TLS, which this command cannot change; put the new \
                  address into the member's settings by hand, and repeat the command";

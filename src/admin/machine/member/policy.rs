@@ -2,10 +2,10 @@
 
 use super::Member;
 use super::registration::{ADMISSION, not_admitted};
-use crate::args::Args;
 use crate::cert::context;
+use crate::commands::args::Args;
+use crate::commands::join::ENCRYPTION_KEY;
 use crate::error::CommandError;
-use crate::machine::join::ENCRYPTION_KEY;
 use crate::machine::master_key;
 use crate::machine::policy::Adoption;
 use crate::machine::settings::NEAR_QUOTA;

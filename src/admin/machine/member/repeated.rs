@@ -4,10 +4,10 @@ use std::path::Path;
 
 use super::Member;
 use crate::cert::context;
+use crate::commands::flags::NOW;
+use crate::commands::join::{ENCRYPTION_KEY, TIMEOUT};
 use crate::error::CommandError;
-use crate::flags::NOW;
 use crate::machine::enrolment::{Root, pending_keys};
-use crate::machine::join::{ENCRYPTION_KEY, TIMEOUT};
 use crate::machine::joined::{Joined, certificate_problem, how_to_rejoin, kept};
 use crate::machine::systemctl;
 use crate::machine::waiting::DEFAULT_TIMEOUT;

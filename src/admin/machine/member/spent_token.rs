@@ -6,11 +6,11 @@ use std::fs::OpenOptions;
 use std::io::{self, Write as _};
 use std::path::Path;
 
-use crate::args::Args;
 use crate::cert::context::Context;
+use crate::commands::args::Args;
+use crate::commands::join::TOKEN_FILE;
 use crate::error::CommandError;
 use crate::machine::enrolment::Root;
-use crate::machine::join::TOKEN_FILE;
 use crate::machine::joined::how_to_rejoin;
 use crate::report::Report;
 use etcd_base::files::Resolved;

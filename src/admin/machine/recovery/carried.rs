@@ -2,8 +2,8 @@
 
 use super::TIMELINE;
 use super::sources::{Data, Source, run_etcdctl};
-use crate::args::Args;
 use crate::cert::context::Context;
+use crate::commands::args::Args;
 use etcd_config::Policy;
 use etcd_pki::certs::{PublicTrust, RevocationList};
 use etcd_snapshot::Attachments;

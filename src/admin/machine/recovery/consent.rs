@@ -4,7 +4,7 @@ use std::io::{IsTerminal, stdin};
 
 use super::FORCE;
 use super::steps::Recovery;
-use crate::args::Args;
+use crate::commands::args::Args;
 use crate::error::CommandError;
 use etcd_command::guard::{Consent, Decision, GuardError, Harm, Plan, prompt};
 use etcd_installation::Advice;

@@ -1,7 +1,7 @@
 //! The settings and the master key of the member that is recovered.
 
 use super::{ENCRYPTION_KEY, KEY_FILE, OLD_KEYS};
-use crate::args::Args;
+use crate::commands::args::Args;
 use crate::error::CommandError;
 use crate::machine::Machine;
 use etcd_config::{Config, KeySource};

@@ -18,12 +18,12 @@ use rustix::process::umask;
 
 use super::Machine;
 use super::local_member::CONFIG_FILE;
-use crate::args::Args;
-use crate::cert::commands::recover::{ISSUER, TRUST};
-use crate::cert::context::{self, Context};
+use crate::cert::context::Context;
+use crate::commands::args::Args;
+use crate::commands::cert::recover::{ISSUER, TRUST};
+use crate::commands::flags::ADDRESS;
+use crate::commands::handler::{command, perform_as};
 use crate::error::CommandError;
-use crate::flags::ADDRESS;
-use crate::handler::{command, perform_as};
 use crate::report::Report;
 use etcd_base::args::flags;
 use etcd_command::Command;
@@ -97,9 +97,9 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 fn machine(source: &Source, args: &Args, context: &Context) -> Result<Machine, CommandError> {
     if args.is_given(&ROOT_KEY) {
-        context::restore_package_directories(args)?;
+        args.restore_package_directories()?;
     }
-    let layout = context::readable_layout(args)?;
+    let layout = args.readable_layout()?;
     let file = args.get(&CONFIG_FILE);
     if args.is_given(&ROOT_KEY) {
         if matches!(source, Source::Store) {

@@ -1,7 +1,7 @@
 //! The settings and certificates of a member whose machine has got another address.
 
-use crate::args::Args;
-use crate::cert::context::{self, Context};
+use crate::cert::context::Context;
+use crate::commands::args::Args;
 use crate::error::CommandError;
 use crate::machine::Machine;
 use crate::machine::member::certificates::{LocalRenewal, Renewed, hosts_of};
@@ -42,7 +42,7 @@ impl NewAddress {
         if machine.is_foreign || !settings.is_secure() {
             return Err(lost("first put the machine's current address into the member's settings"));
         }
-        let given = context::address(args)?.map(str::to_owned);
+        let given = args.address()?.map(str::to_owned);
         let host = given.or_else(|| source_address(None, present, machine));
         let host = host.ok_or_else(|| lost("specify its current address with --address"))?;
         settings.move_to(present, &host);

@@ -1,19 +1,18 @@
 //! The settings and certificates that `--root-key` gives a machine which was never a member.
 
 use super::{ENCRYPTION_KEY, ROOT_KEY};
-use crate::args::Args;
-use crate::cert::commands::init;
-use crate::cert::commands::recover::{ISSUER, has_other_members};
 use crate::cert::context::{self, Context};
+use crate::cert::machine_set::{self, Options};
+use crate::commands::args::Args;
+use crate::commands::cert::recover::{ISSUER, has_other_members};
 use crate::error::CommandError;
 use crate::machine::settings::{Settings, is_foreign};
 use crate::machine::{Machine, master_key};
 use crate::report::Report;
 use etcd_base::types::url::Url;
-use etcd_command::go_flags::parse;
 use etcd_config::{Config, KeySource, awaited_recovery_file};
 use etcd_installation::CertTask;
-use etcd_pki::certs::{Key, Lifetimes, Pki, Step, certificates_in};
+use etcd_pki::certs::{Key, Pki, Step, certificates_in};
 use etcd_pki::issuer::PORT;
 
 pub(super) struct NewMachine {
@@ -23,7 +22,7 @@ pub(super) struct NewMachine {
     pub(super) present_peer_urls: Vec<Url>,
     /// The value of `--encryption-key`, if it is to become a setting.
     pub(super) master_key: Option<String>,
-    init_args: Args,
+    options: Options,
 }
 
 pub(super) fn root_key(args: &Args) -> Result<Key, CommandError> {
@@ -55,7 +54,7 @@ impl NewMachine {
         }
         let flags = etcd_config::split_server_flags(&args.rest).0;
         let given = machine.config_with(flags.clone())?;
-        let settings = init::first_settings(machine, &given, args)?;
+        let settings = machine.first_settings(&given, &args.rest, args.address()?)?;
         let mut names = flags
             .iter()
             .filter(|word| word.starts_with('-'))
@@ -77,12 +76,11 @@ impl NewMachine {
         let master_key = source.as_ref().map(|it| master_key::usable(it, machine)).transpose()?;
         config.encryption.key = config.encryption.key.take().or(source);
         let issuers = context::issuers(args.list(&ISSUER), format!("https://127.0.0.1:{PORT}"))?;
-        let words: Vec<_> = issuers.iter().map(|url| format!("--issuer={url}").into()).collect();
-        let init_args = Args::from(parse(&init::COMMAND, &words).map_err(CommandError::Usage)?);
+        let options = Options { issuers, ..Options::default() };
         let present =
             if layout.member_file().exists() { machine.config()? } else { config.clone() };
         let present_peer_urls = present.member.initial_advertise_peer_urls;
-        Ok(Some(Self { settings, config, present_peer_urls, master_key, init_args }))
+        Ok(Some(Self { settings, config, present_peer_urls, master_key, options }))
     }
 
     /// Does what `etcd init` does below CAs that exist, and reads the machine again.
@@ -93,9 +91,8 @@ impl NewMachine {
         context: &Context,
         report: &mut Report,
     ) -> Result<Vec<Step>, CommandError> {
-        let mut steps =
-            init::make(pki, &self.config, &self.init_args, Lifetimes::default(), true, report)?;
-        steps.extend(init::mark_as_member(pki, &self.config)?);
+        let mut steps = machine_set::make(pki, &self.config, &self.options, true, report)?;
+        steps.extend(machine_set::mark_as_member(pki, &self.config)?);
         steps.extend(machine.write(&self.settings, "init", false)?);
         let file = machine.file.display().to_string();
         *machine = Machine::to_repair(pki.layout().clone(), Some(&file), &[], context)?;

@@ -4,8 +4,8 @@ use serde_json::json;
 
 use super::sources::Date;
 use super::steps::Recovery;
-use crate::args::Args;
 use crate::cert::context::{short_duration, timestamp};
+use crate::commands::args::Args;
 use crate::report::Report;
 use etcd_base::types::clock::unix_time;
 use etcd_command::go_flags::OUTPUT;

@@ -12,8 +12,8 @@ use time::{OffsetDateTime, PrimitiveDateTime};
 
 use super::disk_space::DiskSpace;
 use super::{ARCHIVE, IDENTITY, TIMELINE, TO_REVISION, TO_TIME};
-use crate::args::Args;
 use crate::cert::context::{self, Context};
+use crate::commands::args::Args;
 use crate::error::CommandError;
 use etcd_base::files::{Account, Resolved, can_read_all, unpinned};
 use etcd_config::{Config, Encryption};

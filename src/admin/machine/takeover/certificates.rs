@@ -12,10 +12,12 @@ use futures::future::join_all;
 
 use super::Takeover;
 use super::old_member::{parse, usable_certificates};
-use crate::cert::commands::init::{self, OLD_CA, OLD_CA_KEY, described_set::Set};
 use crate::cert::context;
+use crate::cert::described_set::Set;
+use crate::cert::machine_set;
+use crate::commands::flags::SAN;
+use crate::commands::init::{self, OLD_CA, OLD_CA_KEY};
 use crate::error::CommandError;
-use crate::flags::SAN;
 use crate::machine::enrolment::{Enrolment, NewKeys};
 use crate::machine::joined::responding;
 use crate::machine::member::certificates::request_admin;
@@ -146,7 +148,7 @@ impl Takeover<'_> {
             self.others.urls().filter(|_| purpose == Purpose::Peer).filter_map(source_address);
         let mut hosts = own_names();
         hosts.extend(urls.iter().filter_map(named_host).chain(sources).chain(old));
-        let given = context::sans(self.args, &SAN)?;
+        let given = self.args.sans(&SAN)?;
         if let Some(name) = given.iter().find(|name| !ServerNames::accepts(name)) {
             return Err(CommandError::Usage(format!(
                 "--san: no server can have the name {name:?}"
@@ -212,10 +214,10 @@ impl Takeover<'_> {
         link: &Link,
         report: &mut Report,
     ) -> Result<Vec<Step>, CommandError> {
-        let lives = init::lifetimes(self.args, &Set::default())?;
+        let options = init::options(self.args, &Set::default())?;
         let mut pki = Pki::create(self.layout.for_new_cas(), None, self.context.now)?;
         pki.set_key_type(self.key_type()?);
-        let mut steps = pki.ensure_cas(lives.ca, false)?;
+        let mut steps = pki.ensure_cas(options.lives.ca, false)?;
         match link {
             Link::None => {}
             Link::Signed(old) => pki.succeed(old)?,
@@ -227,9 +229,9 @@ impl Takeover<'_> {
             [Purpose::Server, Purpose::Peer].map(|purpose| Ok((purpose, self.hosts(purpose)?)));
         let mut hosts = hosts.into_iter().collect::<Result<Vec<_>, CommandError>>()?;
         hosts.push((Purpose::Client, Vec::new()));
-        let made = init::make_for(&pki, &self.old.config, hosts, self.args, lives, true, report)?;
-        init::add_steps(&mut steps, made);
-        init::add_steps(&mut steps, init::mark_as_member(&pki, &self.old.config)?);
+        let made = machine_set::make_for(&pki, &self.old.config, hosts, &options, true, report)?;
+        machine_set::add_steps(&mut steps, made);
+        machine_set::add_steps(&mut steps, machine_set::mark_as_member(&pki, &self.old.config)?);
         Ok(steps)
     }
 
@@ -249,7 +251,7 @@ impl Takeover<'_> {
         let (_, response) = context::block_on(async {
             loop {
                 match responding(&address).await.into_iter().next() {
-                    None if self.args.is_given(&crate::machine::join::TIMEOUT)
+                    None if self.args.is_given(&crate::commands::join::TIMEOUT)
                         && waiting.pause("it does not respond").await => {}
                     found => return found,
                 }

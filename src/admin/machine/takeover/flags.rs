@@ -1,12 +1,11 @@
 //! Which flags of `etcd init` and `etcd join` go with a takeover, which changes no name and no address.
 
 use super::old_member::parse;
-use crate::args::Args;
-use crate::cert::commands::init;
-use crate::cert::context;
+use crate::commands::args::Args;
+use crate::commands::flags::{ADDRESS, FORCE};
+use crate::commands::init;
+use crate::commands::join;
 use crate::error::CommandError;
-use crate::flags::{ADDRESS, FORCE};
-use crate::machine::join;
 use crate::machine::local_member::CONFIG_FILE;
 use etcd_base::types::url::Url;
 use etcd_config::{Config, Launch};
@@ -65,7 +64,7 @@ pub(super) fn check(config: &Config, is_join: bool, args: &Args) -> Result<(), C
         settings(is_join, args).into_iter().filter(|it| !is_kept(it)).map(|it| it.0),
     );
     let mut urls = member.initial_advertise_peer_urls.iter().chain(&member.advertise_client_urls);
-    if context::address(args)?.is_some_and(|address| !urls.any(|url| url.host() == address)) {
+    if args.address()?.is_some_and(|address| !urls.any(|url| url.host() == address)) {
         changes.push(ADDRESS.name);
     }
     if !is_join {

@@ -6,6 +6,7 @@ mod certificates;
 mod flags;
 pub(crate) mod old_member;
 pub(crate) mod old_ways;
+pub(crate) mod overview;
 mod restart;
 pub(crate) mod saved;
 pub(crate) mod turn;
@@ -14,9 +15,9 @@ use super::enrolment::Root;
 use super::joined::Joined;
 use super::voters::Voters;
 use super::{service, systemctl};
-use crate::args::Args;
-use crate::cert::commands::init::{OLD_CA, OLD_CA_KEY};
 use crate::cert::context::{self, Context};
+use crate::commands::args::Args;
+use crate::commands::init::{OLD_CA, OLD_CA_KEY};
 use crate::config::problems::Problems;
 use crate::error::CommandError;
 use crate::report::Report;
@@ -51,7 +52,7 @@ pub(crate) fn run(
     args: &Args,
     context: &Context,
 ) -> Result<Option<Report>, CommandError> {
-    let layout = context::layout(args)?;
+    let layout = args.layout()?;
     let is_service =
         context::is_default_dir(&layout) && context.variable("SYSTEMD_UNIT_PATH").is_none();
     if !is_service

@@ -6,10 +6,10 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::old_member::process_with;
 use super::saved::Saved;
-use crate::cert::commands::transition::overview::Overview;
 use crate::cert::context::{self, root_key_advice};
 use crate::error::CommandError;
 use crate::machine::systemctl;
+use crate::machine::takeover::overview::Overview;
 use crate::machine::voters::Voters;
 use crate::report::Report;
 use etcd_cluster::startup::{peer_credentials, progress_at};

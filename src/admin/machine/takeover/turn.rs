@@ -9,8 +9,8 @@ use futures::future::join_all;
 use tonic::Status;
 
 use super::old_member::{loss_by_restarting, parse, process_with};
-use crate::args::Args;
 use crate::cert::context::{self, Context};
+use crate::commands::args::Args;
 use crate::error::CommandError;
 use crate::machine::voters::Voters;
 use etcd_base::types::etcd_error::EtcdError;

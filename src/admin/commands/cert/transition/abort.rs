@@ -1,0 +1,147 @@
+//! `etcd cert transition abort`: gives this machine's member its old unit and settings back.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::Local;
+use crate::cert::context::Context;
+use crate::commands::args::Args;
+use crate::error::CommandError;
+use crate::machine::takeover::old_member::{has_expired, loss_by_restarting};
+use crate::machine::takeover::old_ways::delete_certificates;
+use crate::machine::takeover::overview::Overview;
+use crate::machine::takeover::saved::{SAVED_DIR, Saved, Unfinished};
+use crate::machine::takeover::turn::Turn;
+use crate::machine::voters::Voters;
+use crate::machine::{service, systemctl};
+use crate::report::Report;
+use etcd_base::types::transition::Transition;
+use etcd_cluster::startup::stored_identity;
+use etcd_command::guard::{Harm, Plan};
+use etcd_config::{Config, OldWays};
+use etcd_net::transport::OldCopy;
+use etcd_pki::certs::remove_file;
+
+const START_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+
+pub(super) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
+    let mut saved = Saved::read()?.ok_or_else(|| {
+        CommandError::Failed(
+            "this machine's member has not been taken over, so there is nothing to abort"
+                .to_owned(),
+        )
+    })?;
+    let mut plan = Plan::default();
+    plan.change(format!(
+        "put back the unit and the settings in {SAVED_DIR}, in place of the present ones"
+    ));
+    plan.change("delete this machine's new certificates and CA keys");
+    plan.change(if saved.unit.is_some() {
+        "restart the member with its old unit"
+    } else {
+        "stop the member"
+    });
+    // An interrupted run has had the consent.
+    let is_first_run = saved.is_switched && Unfinished::find().is_none();
+    let local = is_first_run.then(|| Local::read(args, context)).transpose()?;
+    if let Some(local) = &local {
+        add_harms(local, context, &mut plan)?;
+    }
+    if let Some(preview) = args.guard(&plan)? {
+        return Ok(preview);
+    }
+    let turn =
+        local.map(|it| Turn::wait(&it.config, &it.layout, &plan, args, context)).transpose()?;
+    saved.set_switched(false)?;
+    systemctl::stop_with_helpers()?;
+    // Ending the turn needs a certificate, and the other commands now see that the member is down.
+    drop(turn);
+    let layout = args.layout()?;
+    saved.restore(Unfinished::ABORT)?;
+    delete_certificates(&layout)?;
+    let mut report = Report::default();
+    report.set("changed", true.into());
+    // This file would lead the package's unit to the data of a member that it no longer runs.
+    let is_ours = saved.unit.is_some() && saved.other_unit().is_none();
+    if !is_ours || !service(context)?.is_some_and(|it| it.is_packaged()) {
+        remove_file(&layout.member_file())?;
+    }
+    if let Some(unit) = &saved.unit {
+        systemctl::run("systemctl", &["start", "--no-block", unit])?;
+    }
+    Saved::forget()?;
+    report.say("The member has its old settings again, and its new certificates are deleted.");
+    match (&saved.unit, saved.command) {
+        (Some(unit), _) if plan.harms.iter().all(|(harm, _)| *harm != Harm::Quorum) => {
+            systemctl::await_active(unit, START_TIMEOUT)?;
+            report.say(format!("{unit} is running."));
+        }
+        (_, command) => report
+            .next(&Vec::from_iter(command.map(|it| format!("start the member as before:\n{it}")))),
+    }
+    Ok(report)
+}
+
+fn add_harms(local: &Local, context: &Context, plan: &mut Plan) -> Result<(), CommandError> {
+    let Local { config, stage, layout, .. } = local;
+    let overview = Overview::take(config)?;
+    if overview.reported().map(|it| it.stage).chain([*stage]).any(|it| it != Transition::Open) {
+        return Err(CommandError::Failed(
+            "`etcd cert transition finish` has run, so the other members would refuse this member with its \
+             old settings, and nothing was changed"
+                .to_owned(),
+        ));
+    }
+    check_originals(local)?;
+    let own = stored_identity(config).map(|identity| identity.member.0);
+    let users = overview.members.iter().filter(|member| {
+        member.reported().is_some_and(|it| Some(it.member) != own)
+            && local.other_cas_at(member).is_none()
+    });
+    let users = Vec::from_iter(users.map(|member| member.name.as_str()));
+    if layout.root_key().exists() && !users.is_empty() {
+        return Err(CommandError::Failed(format!(
+            "this machine has the root CA's key, which the command would delete, so nothing was \
+             changed; first run the command on the members that use these CAs: {}",
+            users.join(", ")
+        )));
+    }
+    let old = Config {
+        peer_tls: config.peer_tls.old.as_deref().cloned().unwrap_or_default(),
+        ..config.clone()
+    };
+    let voters = Voters::around(config)?;
+    if has_expired(&old, context.seconds()) {
+        plan.harm(
+            Harm::Quorum,
+            "the member's old certificates have expired, so it would reach no other member",
+        );
+    } else if let Some(cause) = loss_by_restarting(config, voters.as_ref(), context.seconds()) {
+        plan.harm(Harm::Quorum, cause);
+    }
+    let clients =
+        BTreeSet::from_iter(overview.reported().flat_map(|it| &it.new_clients).map(String::as_str));
+    if !clients.is_empty() {
+        let names = Vec::from_iter(clients).join(", ");
+        plan.harm(
+            Harm::Access,
+            format!("this member would refuse the clients that use new certificates: {names}"),
+        );
+    }
+    Ok(())
+}
+
+/// Refuses if the old unit could not start. The copies may be all that is left of its files.
+fn check_originals(local: &Local) -> Result<(), CommandError> {
+    let record = OldWays::read(local.layout.dir()).map_err(CommandError::Failed)?;
+    for (copy, original) in record.unwrap_or_default().originals {
+        OldCopy::of(&original).map_err(|error| {
+            CommandError::Failed(format!(
+                "the member could not start with its old settings, so nothing was changed: {error}. \
+                 Restore that file, and repeat the command. Its last good contents are in {}",
+                copy.display()
+            ))
+        })?;
+    }
+    Ok(())
+}
