@@ -4,8 +4,9 @@ use std::fmt::Write as _;
 
 use serde_json::{Map, Value, json};
 
+use crate::error::CommandError;
 use etcd_command::go_flags::Output;
-use etcd_command::guard::Plan;
+use etcd_command::guard::{Consent, Decision, Plan};
 use etcd_config::Exit;
 use etcd_pki::certs::{Action, Step};
 
@@ -124,4 +125,10 @@ impl Report {
             }
         }
     }
+}
+
+/// Submits the plan to the guard. For a dry run it returns the command's whole report.
+pub(crate) fn guard(plan: &Plan, consent: &Consent) -> Result<Option<Report>, CommandError> {
+    let is_dry_run = plan.decide(consent)? != Decision::Proceed;
+    Ok(is_dry_run.then(|| Report::preview(plan)))
 }

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use super::config_file;
 use crate::error::CommandError;
-use crate::machine::settings;
 use etcd_base::types::hash::sha256;
 use etcd_base::types::hex::hex;
 use etcd_base::types::shell::shell_path;
@@ -57,7 +57,7 @@ pub(crate) fn note(pki: &Pki) -> Result<(), CommandError> {
     }
     let member = MemberFile::read(&layout.member_file()).ok().flatten();
     let is_of_cluster = member.is_some_and(|file| file.others().next().is_some())
-        || settings::is_written_beside(layout)
+        || config_file::is_written_beside(layout)
         || !Tokens::beside(&layout.ca_dir()).all()?.is_empty();
     if is_of_cluster { Origin::Adopted } else { Origin::here() }.write(pki)
 }

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use crate::cert::context;
-use crate::commands::cert::issue;
+use crate::cert::{context, sans};
 use crate::error::CommandError;
 use etcd_base::types::duration::parse_ttl;
 use etcd_config::yaml::{self, Content, Node};
@@ -90,7 +89,7 @@ impl Set {
         for (name, more) in &self.members {
             let node = pki.layout().in_dir(&pki.layout().nodes_dir().join(name));
             for purpose in [Purpose::Server, Purpose::Peer] {
-                let leaf = leaf(name, purpose, issue::hosts(purpose, name, more.clone()));
+                let leaf = leaf(name, purpose, sans::hosts(purpose, name, more.clone()));
                 steps.extend(pki.ensure_leaf(&node.pair(purpose, name), &leaf, force)?);
             }
             steps.extend(pki.copy_trust(&node, Purpose::Server, force)?);

@@ -2,39 +2,12 @@
 
 use std::path::Path;
 
-use crate::commands::args::Args;
 use crate::error::CommandError;
-use etcd_base::args::Flag;
-use etcd_pki::certs::{
-    CertificateInfo, CertificateRole, Purpose, certificates_in, check_client_name,
-};
-
-pub(crate) const ROLE: Flag<String> = Flag::new(
-    "role",
-    "What a client may do: application (keys and maintenance; the default), monitor (health and \
-     metrics) or administrator (everything).",
-)
-.placeholder("ROLE");
+use etcd_pki::certs::{CertificateInfo, CertificateRole, certificates_in, check_client_name};
 
 /// `client` is another word for an application.
 pub(crate) fn parse(word: &str) -> Option<CertificateRole> {
     CertificateRole::parse(word).or((word == "client").then_some(CertificateRole::Application))
-}
-
-/// The value of `--role`, validated.
-pub(crate) fn given(
-    args: &Args,
-    purpose: Purpose,
-) -> Result<Option<CertificateRole>, CommandError> {
-    let Some(word) = args.get(&ROLE) else { return Ok(None) };
-    if purpose != Purpose::Client {
-        return Err(CommandError::Usage("--role works only for a client certificate".to_owned()));
-    }
-    parse(word).map(Some).ok_or_else(|| {
-        CommandError::Usage(format!(
-            "--role must be application, monitor or administrator, not {word:?}"
-        ))
-    })
 }
 
 /// The role that the certificate in a file claims.

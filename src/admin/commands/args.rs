@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use crate::commands::flags::KEY_TYPE;
 use crate::error::CommandError;
-use crate::report::Report;
+use crate::report::{self, Report};
 use etcd_base::args::{Flag, Parsed, Spec, Values};
 use etcd_base::types::duration::parse_ttl;
 use etcd_base::types::go_formats;
-use etcd_command::guard::{Consent, Decision, Plan};
+use etcd_command::guard::{Consent, Plan};
 use etcd_pki::certs::KeyType;
 
 /// The parsed command line of a subcommand. An empty value counts as not given.
@@ -53,8 +53,7 @@ impl Args {
 
     /// Submits the plan to the guard. For a dry run it returns the command's whole report.
     pub(crate) fn guard(&self, plan: &Plan) -> Result<Option<Report>, CommandError> {
-        let is_dry_run = plan.decide(&self.consent()?)? != Decision::Proceed;
-        Ok(is_dry_run.then(|| Report::preview(plan)))
+        report::guard(plan, &self.consent()?)
     }
 
     pub(crate) fn consent(&self) -> Result<Consent, CommandError> {

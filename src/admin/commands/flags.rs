@@ -22,6 +22,12 @@ pub(crate) const KEY_TYPE: Flag<String> = Flag::new(
      there is no key. curl on CentOS 7 needs rsa.",
 )
 .placeholder("ecdsa|rsa");
+pub(crate) const ROLE: Flag<String> = Flag::new(
+    "role",
+    "What a client may do: application (keys and maintenance; the default), monitor (health and \
+     metrics) or administrator (everything).",
+)
+.placeholder("ROLE");
 pub(crate) const CACERT: Flag<String> =
     Flag::new("cacert", "Trusted CA bundle; ca.crt in --pki-dir if not given.").placeholder("FILE");
 pub(crate) const TIMEOUT: Flag<String> =

@@ -4,8 +4,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::args::Args;
-use super::flags::{ADDRESS, PKI_DIR};
+use super::flags::{ADDRESS, PKI_DIR, ROLE};
 use crate::cert::context::{Context, absolute, is_default_dir};
+use crate::cert::role;
 use crate::error::CommandError;
 use crate::machine::settings::is_foreign;
 use crate::user_certificate;
@@ -15,7 +16,7 @@ use etcd_base::types::pki_files::DEFAULT_DIR;
 use etcd_base::types::url::Url;
 use etcd_command::guard::DRY_RUN;
 use etcd_installation::restore_pki_directories;
-use etcd_pki::certs::{Layout, Lifetimes};
+use etcd_pki::certs::{CertificateRole, Layout, Lifetimes, Purpose};
 
 impl Args {
     /// The directory that `--pki-dir` names, or the default.
@@ -107,6 +108,21 @@ impl Args {
                 "--san: {name:?} is neither a host name nor an address; write it without scheme and port"
             ))),
         }
+    }
+
+    /// The value of `--role`, validated.
+    pub(crate) fn role(&self, purpose: Purpose) -> Result<Option<CertificateRole>, CommandError> {
+        let Some(word) = self.get(&ROLE) else { return Ok(None) };
+        if purpose != Purpose::Client {
+            return Err(CommandError::Usage(
+                "--role works only for a client certificate".to_owned(),
+            ));
+        }
+        role::parse(word).map(Some).ok_or_else(|| {
+            CommandError::Usage(format!(
+                "--role must be application, monitor or administrator, not {word:?}"
+            ))
+        })
     }
 
     /// Like [`Self::layout`], for a command that acts as the member.

@@ -2,6 +2,7 @@
 //! rejoins and recovers a cluster.
 
 pub(crate) mod applications;
+pub(crate) mod awaited_recovery;
 mod by_flags;
 pub(crate) mod client_renewal;
 mod clone;

@@ -4,6 +4,7 @@
 use std::net::{IpAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
+use crate::cert::config_file::{self, MARK};
 use crate::cert::context;
 use crate::error::CommandError;
 use etcd_base::types::url::Url;
@@ -13,9 +14,6 @@ use etcd_config::{ClusterState, Config};
 use etcd_installation::YamlLines;
 use etcd_installation::YamlValue::{Bare, Quoted, Section};
 use etcd_pki::certs::{Layout, Purpose, Side, read};
-
-/// The start of the first line of a configuration file that `etcd cert` has written to.
-const MARK: &str = "# Written by `etcd cert ";
 
 pub(crate) const NAME: &str = "name";
 pub(crate) const DATA_DIR: &str = "data-dir";
@@ -252,12 +250,6 @@ fn listening(url: &Url, side: Side) -> Vec<Url> {
     }
 }
 
-/// Whether `etcd init` or `etcd join` has written the usual file for these certificates.
-pub(crate) fn is_written_beside(layout: &Layout) -> bool {
-    let text = read(&layout.dir().with_file_name("etcd.conf.yml")).ok().flatten();
-    text.is_some_and(|text| text.starts_with(MARK))
-}
-
 /// Fails if the path holds a file that `etcd cert` has not written to, unless `force` is set.
 pub(crate) fn check(path: &Path, force: bool) -> Result<(), CommandError> {
     match read(path)? {
@@ -274,7 +266,7 @@ pub(crate) fn check(path: &Path, force: bool) -> Result<(), CommandError> {
 pub(crate) fn config_path(given: Option<&str>, layout: &Layout) -> Result<PathBuf, CommandError> {
     match given {
         Some(path) => context::absolute(path),
-        None => Ok(layout.dir().with_file_name("etcd.conf.yml")),
+        None => Ok(config_file::beside(layout)),
     }
 }
 

@@ -4,10 +4,9 @@
 use std::path::Path;
 
 use crate::cert::context::{self, Context, timestamp};
-use crate::cert::copied_ca;
-use crate::cert::role::{self, ROLE};
+use crate::cert::{copied_ca, role};
 use crate::commands::args::Args;
-use crate::commands::flags::{FORCE, KEY_TYPE, SAN, TTL};
+use crate::commands::flags::{FORCE, KEY_TYPE, ROLE, SAN, TTL};
 use crate::commands::handler::{command, perform};
 use crate::error::CommandError;
 use crate::report::Report;
@@ -190,7 +189,7 @@ pub(crate) fn sign(args: &Args, context: &Context) -> Result<Report, CommandErro
         return Err(CommandError::Usage(hint.to_owned()));
     };
     let purpose = context::purpose(kind)?;
-    let given_role = role::given(args, purpose)?;
+    let given_role = args.role(purpose)?;
     let csr = context::absolute(file)?;
     let text = read_pem(&csr)?
         .ok_or_else(|| CommandError::Failed(format!("{} does not exist", csr.display())))?;

@@ -1,10 +1,9 @@
 //! `etcd cert issue`: issues a certificate for another machine or a client.
 
 use crate::cert::context::{self, Context};
-use crate::cert::role::{self, ROLE};
-use crate::cert::{copied_ca, gitignore};
+use crate::cert::{copied_ca, gitignore, role, sans};
 use crate::commands::args::Args;
-use crate::commands::flags::{FORCE, KEY_TYPE, SAN, TTL};
+use crate::commands::flags::{FORCE, KEY_TYPE, ROLE, SAN, TTL};
 use crate::commands::handler::{command, perform};
 use crate::error::CommandError;
 use crate::machine::settings::client_urls;
@@ -68,7 +67,7 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
     };
     let purpose = context::purpose(kind)?;
     check_name(name)?;
-    let given_role = role::given(args, purpose)?;
+    let given_role = args.role(purpose)?;
     let bundle = match args.get(&BUNDLE) {
         None => false,
         Some("pem") => true,
@@ -173,7 +172,7 @@ fn client_role(
 fn leaf(pki: &Pki, purpose: Purpose, name: &str, args: &Args) -> Result<Leaf, CommandError> {
     let mut leaf = Leaf {
         common_name: name.to_owned(),
-        hosts: hosts(purpose, name, args.sans(&SAN)?),
+        hosts: sans::hosts(purpose, name, args.sans(&SAN)?),
         purpose,
         validity: pki.validity(args.leaf_ttl(&TTL)?),
     };
@@ -255,23 +254,6 @@ fn destination(
         _ => trust.pair(purpose, name),
     };
     Ok(Destination { files, trust: Some(trust) })
-}
-
-/// The SANs of a certificate: the loopback names, `name` and `more`, or only `more` for a client.
-pub(crate) fn hosts(purpose: Purpose, name: &str, more: Vec<String>) -> Vec<String> {
-    if purpose == Purpose::Client {
-        return more;
-    }
-    let mut hosts = ["localhost", "127.0.0.1", "::1"].map(str::to_owned).to_vec();
-    if name.chars().all(|letter| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '.')) {
-        hosts.push(name.to_owned());
-    }
-    for host in more {
-        if !hosts.contains(&host) {
-            hosts.push(host);
-        }
-    }
-    hosts
 }
 
 /// Reports the certificate's SANs, and fails the command if an existing certificate that was kept

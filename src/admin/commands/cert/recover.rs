@@ -1,28 +1,26 @@
 //! `etcd cert recover`: makes this machine an issuer from the saved root key.
 
 use crate::cert::context::{self, Context};
+use crate::cert::recovery::{has_other_members, read_trusted, set_certificates_aside};
+use crate::cert::renewal::renew_expired;
+use crate::cert::revocation::merge_revocations;
 use crate::commands::args::Args;
-use crate::commands::cert::{renew, setup};
 use crate::commands::handler::{command, perform};
 use crate::error::CommandError;
 use crate::machine::Machine;
+use crate::machine::awaited_recovery::await_recovery;
 use crate::machine::systemctl;
 use crate::report::Report;
 use etcd_base::args::{Flag, flags};
 use etcd_cluster::renewal::TrustUpdater;
 use etcd_command::Command;
-use etcd_config::{MemberFile, awaited_recovery_file};
 use etcd_installation::{Advice, CertTask};
-use etcd_lifecycle::history::HistoryId;
-use etcd_lifecycle::origin::Origin;
 use etcd_pki::certs::{
-    CertError, Key, Layout, New, Owner, Pki, Purpose, RevocationList, SavedTrust, Side, Step,
-    certificates_in, read, rename, set_cas_aside, write_all,
+    Key, Layout, Pki, Purpose, RevocationList, SavedTrust, Side, Step, certificates_in, write_all,
 };
 use etcd_pki::issuer::{IssuerAddress, PORT};
 use etcd_storage::StorageError;
 use etcd_storage::datadir::StoppedMember;
-use etcd_storage::history_file::HistoryFile;
 
 pub(crate) const TRUST: Flag<Vec<String>> = Flag::new(
     "trust",
@@ -72,7 +70,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let key = key.ok_or_else(|| CommandError::Failed(format!("{path}: there is no such file")))?;
     args.restore_package_directories()?;
     let layout = args.layout()?;
-    let SavedTrust { certificates: more, lists } = read_trusted(args)?;
+    let SavedTrust { certificates: more, lists } = read_trusted(&args.list(&TRUST))?;
     let issuers = context::issuers(args.list(&ISSUER), format!("https://127.0.0.1:{PORT}"))?;
     let aside = if args.on(&FORCE) { set_own_cas_aside(&layout, context)? } else { None };
     if layout.has_ca() {
@@ -111,9 +109,9 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         await_recovery(&machine, args.on(&FORCE))?;
     }
     let shared_names = pki.server_names()?.wanted().hosts;
-    setup::merge_revocations(&pki, machine.config().ok().as_ref())?;
+    merge_revocations(&pki, machine.config().ok().as_ref())?;
     let mut report = Report::default();
-    steps.extend(renew::renew_expired(&pki, &mut report));
+    steps.extend(renew_expired(&pki, &mut report));
     drop(pki);
     steps.extend(aside);
     report.steps(&steps);
@@ -161,40 +159,6 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     Ok(report)
 }
 
-pub(crate) fn read_trusted(args: &Args) -> Result<SavedTrust, CommandError> {
-    let mut certificates = Vec::new();
-    let mut lists = Vec::new();
-    for file in args.list(&TRUST) {
-        let text = read(file.as_ref())?.unwrap_or_default();
-        match RevocationList::all_from_pem(&file, text.as_bytes()) {
-            Ok(found) => lists.extend(found),
-            Err(_) => certificates.extend(context::certificates(file.as_ref())?),
-        }
-    }
-    Ok(SavedTrust { certificates, lists })
-}
-
-/// Keeps the member from starting empty. With `is_premature`, it does not serve the store that it
-/// has bootstrapped either.
-pub(crate) fn await_recovery(machine: &Machine, is_premature: bool) -> Result<(), CertError> {
-    let history = is_premature.then(|| bootstrapped_history(machine)).flatten();
-    let text = history.map(|history| format!("{history}\n")).unwrap_or_default();
-    let path = awaited_recovery_file(&machine.layout.member_file());
-    write_all(&[New::public(&path, &text, Owner::of(machine.layout.dir())?)])
-}
-
-/// A member file that cannot be read may list some.
-pub(crate) fn has_other_members(layout: &Layout) -> bool {
-    let recorded = MemberFile::read(&layout.member_file());
-    !recorded.is_ok_and(|file| file.is_none_or(|file| file.others().next().is_none()))
-}
-
-/// The history of this machine's store, if that began empty.
-fn bootstrapped_history(machine: &Machine) -> Option<HistoryId> {
-    let record = HistoryFile::of(&machine.config().ok()?.member.data_dir).verified().ok()??;
-    record.lineage.history.id().filter(|_| record.origin == Some(Origin::Bootstrapped))
-}
-
 /// Says what a machine without the old files cannot know of the old CAs.
 fn warn_of_gaps(layout: &Layout, lists: &[RevocationList], report: &mut Report) {
     let cas = certificates_in(&layout.ca(Side::Client));
@@ -234,22 +198,4 @@ fn set_own_cas_aside(layout: &Layout, context: &Context) -> Result<Option<Step>,
         )));
     }
     set_certificates_aside(layout, context)
-}
-
-pub(crate) fn set_certificates_aside(
-    layout: &Layout,
-    context: &Context,
-) -> Result<Option<Step>, CommandError> {
-    let step = set_cas_aside(layout, context.now)?;
-    let pairs = [layout.pair(Purpose::Server, ""), layout.pair(Purpose::Peer, ""), layout.admin()];
-    let pairs = pairs.into_iter().flat_map(|pair| [pair.certificate, pair.key]);
-    let cas = Side::ALL.into_iter().flat_map(|side| [layout.ca(side), layout.revocations(side)]);
-    for path in
-        pairs.chain(cas).chain([layout.issuer(), layout.root()]).filter(|path| path.exists())
-    {
-        let mut aside = path.clone().into_os_string();
-        aside.push(format!(".replaced-{}", context.now.as_secs()));
-        rename(&path, aside.as_ref()).map_err(|source| CertError::Write { path, source })?;
-    }
-    Ok(step)
 }

@@ -18,8 +18,8 @@ use etcd_cluster::renewal::{Outcome, Poll, Renewal, Signer, TrustUpdater};
 use etcd_command::Command;
 use etcd_installation::{CertTask, RotationStep};
 use etcd_pki::certs::{
-    Action, Cas, CertError, CertificateInfo, Chains, Files, Layout, Pki, Reason, ServerNames, Step,
-    TrustState, Verdict, Wanted, certificates_in,
+    Action, Cas, CertError, CertificateInfo, Chains, Files, Layout, Pki, ServerNames, Step,
+    TrustState, Wanted, certificates_in,
 };
 use etcd_pki::issuer::{IssuerAddress, IssuerError, parse_issuers};
 
@@ -195,23 +195,6 @@ fn locally(
     }
     pki.compact_records()?;
     Ok(results.finish(pki.layout()))
-}
-
-/// Renews the expired certificates, which an issuer would refuse. That is safe beside the CA keys,
-/// since whoever has those could make any certificate. Revoked ones stay as they are.
-pub(crate) fn renew_expired(pki: &Pki, report: &mut Report) -> Vec<Step> {
-    let mut steps = Vec::new();
-    for (_, files) in pki.layout().leaves() {
-        let done = pki.judge(&files, &[]).and_then(|verdict| match verdict {
-            Verdict::Replace(Reason::Expired) => pki.renew(&files, &[], None),
-            _ => Ok(Vec::new()),
-        });
-        match done {
-            Ok(done) => steps.extend(done),
-            Err(error) => report.warn(error.to_string()),
-        }
-    }
-    steps
 }
 
 /// Renewal on a machine without CA keys: updates the trusted CAs from the issuer, then has it renew

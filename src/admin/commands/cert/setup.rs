@@ -3,8 +3,9 @@
 use crate::cert::context::Context;
 use crate::cert::copied_ca;
 use crate::cert::machine_set;
+use crate::cert::renewal::renew_expired;
+use crate::cert::revocation::merge_revocations;
 use crate::commands::args::Args;
-use crate::commands::cert::renew;
 use crate::commands::handler::{command, perform};
 use crate::commands::init;
 use crate::error::CommandError;
@@ -12,13 +13,11 @@ use crate::machine;
 use crate::report::Report;
 use etcd_command::Command;
 use etcd_command::go_flags::parse;
-use etcd_config::Config;
 use etcd_installation::starts_server;
 use etcd_pki::certs::Lifetimes;
-use etcd_pki::certs::{CertError, Layout, Pki, Side, separate_cas};
+use etcd_pki::certs::{Layout, Pki, separate_cas};
 use etcd_pki::issuer::{Addresses, removal};
 use etcd_storage::datadir::may_hold_data;
-use etcd_storage::datadir::passed_crl_file;
 
 pub(crate) static COMMAND: Command = Command {
     description: "\
@@ -93,7 +92,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
                 report.warn(removed.to_string());
                 return Ok(report);
             }
-            let mut steps = renew::renew_expired(&pki, &mut report);
+            let mut steps = renew_expired(&pki, &mut report);
             steps.extend(machine_set::mark_as_member(&pki, &config)?);
             if !steps.is_empty() {
                 report.steps(&steps);
@@ -101,12 +100,4 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         }
     }
     Ok(report)
-}
-
-/// Merges the CRLs that this machine's member enforces, including those from other members.
-pub(crate) fn merge_revocations(pki: &Pki, config: Option<&Config>) -> Result<(), CertError> {
-    let passed = config.iter().flat_map(|config| {
-        Side::ALL.map(|side| passed_crl_file(&config.member.data_dir, side.as_str()))
-    });
-    pki.merge_local_revocations(&passed.collect::<Vec<_>>())
 }

@@ -6,8 +6,8 @@ mod this_machine;
 use std::time::{Duration, Instant};
 
 use crate::cert::context::{self, Context};
+use crate::cert::revocation;
 use crate::commands::args::Args;
-use crate::commands::cert::{revoke, setup};
 use crate::commands::handler::{command, perform_as};
 use crate::error::CommandError;
 use crate::machine::Machine;
@@ -263,7 +263,7 @@ impl Departure<'_> {
         if preview.is_none()
             && let Ok(pki) = Pki::open(layout.clone(), context.now)
         {
-            setup::merge_revocations(&pki, config)?;
+            revocation::merge_revocations(&pki, config)?;
         }
         let dismissed = |dry_run| Dismissed {
             name: name.to_owned(),
@@ -294,7 +294,7 @@ impl Departure<'_> {
             .certificates
             .iter()
             .map(|der| CertificateInfo::from_der("a revoked certificate", der));
-        revoke::show(
+        revocation::show(
             &revoked.collect::<Result<Vec<_>, _>>()?,
             |info| Some(Purpose::stated_in(info)),
             &mut report,
@@ -305,14 +305,14 @@ impl Departure<'_> {
             Step { path, action, what: "revoked certificates".to_owned() }
         }));
         let left = done.left.iter().map(|der| CertificateInfo::from_der("a certificate", der));
-        revoke::show_left(&left.collect::<Result<Vec<_>, _>>()?, layout.dir(), &mut report);
+        revocation::show_left(&left.collect::<Result<Vec<_>, _>>()?, layout.dir(), &mut report);
         for url in &done.retired {
             report.say(format!("retired   the issuer at {url}"));
         }
         report.set("retired", done.retired.into());
         done.warnings.into_iter().for_each(|warning| report.warn(warning));
         report.set("replace_cas", (!done.exposure.is_empty()).into());
-        let mut next = vec![revoke::PROXY_ADVICE.to_owned()];
+        let mut next = vec![revocation::PROXY_ADVICE.to_owned()];
         if done.exposure.is_empty() {
             report.say(format!(
                 "\nNo record shows that {name:?} had the CA keys. Unless you know that the keys \

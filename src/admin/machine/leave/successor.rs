@@ -1,8 +1,7 @@
 //! Keeps a command that is meant for a lost machine from removing its successor.
 
 use super::{Departure, FORCE};
-use crate::cert::context;
-use crate::commands::cert::revoke;
+use crate::cert::{context, revocation};
 use crate::error::CommandError;
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::hex::hex;
@@ -96,7 +95,7 @@ impl Departure<'_> {
             );
         }
         let left = done.left.iter().flat_map(|der| CertificateInfo::parse(der));
-        lines.extend(left.map(|info| revoke::not_revoked(&info, dir)));
+        lines.extend(left.map(|info| revocation::not_revoked(&info, dir)));
         lines.extend(done.warnings.iter().cloned());
         if !done.exposure.is_empty() {
             lines.push(format!(

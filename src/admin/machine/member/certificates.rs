@@ -2,7 +2,7 @@
 
 use super::Member;
 use crate::cert::context::{self, Context};
-use crate::commands::cert::renew;
+use crate::cert::renewal::renew_expired;
 use crate::commands::flags::SAN;
 use crate::error::CommandError;
 use crate::machine::Machine;
@@ -173,7 +173,7 @@ impl LocalRenewal<'_> {
                     return Err(CertError::Content { what, detail: "it was revoked".to_owned() });
                 }
                 let renewed = pki.renew(&files, &hosts, None)?;
-                Ok([renewed, renew::renew_expired(&pki, report)].concat())
+                Ok([renewed, renew_expired(&pki, report)].concat())
             });
             done.steps
                 .extend(renewed.map_err(|error| needs_token(format!("{problem} ({error})")))?);

@@ -3,8 +3,9 @@
 use super::{ENCRYPTION_KEY, ROOT_KEY};
 use crate::cert::context::{self, Context};
 use crate::cert::machine_set::{self, Options};
+use crate::cert::recovery::has_other_members;
 use crate::commands::args::Args;
-use crate::commands::cert::recover::{ISSUER, has_other_members};
+use crate::commands::cert::recover::ISSUER;
 use crate::error::CommandError;
 use crate::machine::settings::{Settings, is_foreign};
 use crate::machine::{Machine, master_key};

@@ -10,9 +10,10 @@ use super::new_machine::{NewMachine, root_key};
 use super::sources::{Data, Source};
 use crate::cert::context::{self, Context};
 use crate::cert::copied_ca;
+use crate::cert::recovery::{read_trusted, set_certificates_aside};
 use crate::commands::args::Args;
-use crate::commands::cert::recover::{await_recovery, read_trusted, set_certificates_aside};
 use crate::error::CommandError;
+use crate::machine::awaited_recovery::await_recovery;
 use crate::machine::policy::Adoption;
 use crate::machine::{Machine, master_key};
 use crate::report::Report;
@@ -117,7 +118,7 @@ impl TrustPlan {
         copied_ca::refuse(&machine.layout)?;
         let roots = certificates_in(&machine.layout.original_root());
         let root = roots.first().filter(|_| machine.layout.has_ca() && !machine.is_foreign);
-        let saved = read_trusted(args)?;
+        let saved = read_trusted(&args.list(&super::TRUST))?;
         let vouch = |trust: &PublicTrust| root.map(|root| Vouched::by(root, trust, &saved));
         let is_other =
             |trust: &PublicTrust| vouch(trust).is_some_and(|it| it.fit == RootFit::Unrelated);
@@ -158,7 +159,7 @@ impl TrustPlan {
         args: &Args,
         context: &Context,
     ) -> Result<Self, CommandError> {
-        let saved = read_trusted(args)?;
+        let saved = read_trusted(&args.list(&super::TRUST))?;
         let vouch = |trust: &PublicTrust| {
             let root = RootKey::new(root_key(args)?, &trust.roots, context.now)?;
             Ok::<_, CommandError>((Vouched::by(&root.certificate, trust, &saved), root))

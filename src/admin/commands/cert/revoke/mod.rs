@@ -4,11 +4,9 @@ mod harms;
 
 use std::path::Path;
 
-use serde_json::json;
-
-use crate::cert::context::{self, Context, timestamp};
+use crate::cert::context::{self, Context};
+use crate::cert::revocation::{PROXY_ADVICE, merge_revocations, show, show_left};
 use crate::commands::args::Args;
-use crate::commands::cert::setup;
 use crate::commands::handler::{command, perform};
 use crate::error::CommandError;
 use crate::machine::local_member::{self, CONFIG_FILE, ENDPOINTS};
@@ -47,10 +45,6 @@ cert revoke 59165c9df9e88ebbfc37f119df1acf27",
     ..command("cert revoke", "SERIAL|NAME|FILE [flags]", "Revokes certificates")
 };
 
-pub(crate) const PROXY_ADVICE: &str = "copy client.crl to each proxy (`etcd grpc-proxy`). You can skip a proxy that reads a member's \
- CRL file directly. A proxy with an issuer.json next to its CRL file downloads the update \
- automatically";
-
 pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let [which] = args.rest.as_slice() else {
         let hint = "specify the certificate: etcd cert revoke SERIAL|NAME|FILE";
@@ -64,7 +58,7 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
     let config = local_member::config(&machine).ok().flatten();
     let mut issuers = None;
     if !args.consent()?.dry_run {
-        setup::merge_revocations(&open()?, config.as_ref())?;
+        merge_revocations(&open()?, config.as_ref())?;
         issuers = Some(context::sync_issuers(&layout)?);
     }
     let target = find(&open()?, which)?;
@@ -110,52 +104,6 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         report.next(&[next(&layout, &done.steps), vec![PROXY_ADVICE.to_owned()]].concat());
     }
     Ok(report)
-}
-
-/// Reports revoked certificates. `purpose` is `None` for one whose CA has been replaced.
-pub(crate) fn show(
-    revoked: &[CertificateInfo],
-    purpose: impl Fn(&CertificateInfo) -> Option<Purpose>,
-    report: &mut Report,
-) {
-    let mut entries = Vec::new();
-    for info in revoked {
-        let purpose = purpose(info);
-        report.say(format!(
-            "revoked   {}  {} {:?}, until {}",
-            hex(&info.serial),
-            purpose.map_or("certificate of a CA that was replaced, for", Purpose::describe),
-            info.name(),
-            timestamp(info.not_after)
-        ));
-        entries.push(json!({
-            "serial": hex(&info.serial),
-            "name": info.name(),
-            "side": purpose.map_or("both", |purpose| purpose.side().as_str()),
-        }));
-    }
-    report.set("revoked", entries.into());
-}
-
-/// Reports what a holder still has, which fails the command.
-pub(crate) fn show_left(left: &[CertificateInfo], dir: &Path, report: &mut Report) {
-    let mut entries = Vec::new();
-    for info in left {
-        report.code = 1;
-        report.warn(not_revoked(info, dir));
-        entries.push(json!({ "serial": hex(&info.serial), "name": info.name() }));
-    }
-    report.set("left", entries.into());
-}
-
-pub(crate) fn not_revoked(info: &CertificateInfo, dir: &Path) -> String {
-    format!(
-        "the {} {:?} is not revoked, although another certificate of the same machine is; if \
-         nobody needs the remaining certificate, run on a machine that has the CA keys: {}",
-        Purpose::stated_in(info).describe(),
-        info.name(),
-        CertTask::Revoke { serial: &hex(&info.serial) }.elsewhere(dir)
-    )
 }
 
 /// The valid certificates that the holders of `revoked` still have. This machine is not meant to lose

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use crate::cert::context::{self, Context, root_key_advice, timestamp};
+use crate::cert::renewal::renew_expired;
 use crate::commands::args::Args;
-use crate::commands::cert::renew::renew_expired;
 use crate::commands::flags::ENDPOINTS;
 use crate::commands::handler::{command, perform};
 use crate::error::CommandError;
