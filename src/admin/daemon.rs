@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 use super::commands::cert::{self, explain};
 use super::commands::handler::warn_of_variables;
-use super::commands::{init, join, rejoin, setup_unit, token_input};
+use super::commands::{config, init, join, rejoin, setup_unit, token_input};
 use super::{machine, preflight};
 use etcd_base::args::Dialect;
 use etcd_base::types::version::Level;
@@ -82,8 +82,8 @@ static COMMANDS: &[&Command] = &[
         takes_server_flags: true,
         ..command("config show", "Shows every setting, its value and its origin")
     },
-    &super::config::change::SET,
-    &super::config::change::UNSET,
+    &config::SET,
+    &config::UNSET,
     &setup_unit::COMMAND,
     &command("discovery", "Runs the discovery service"),
     &Command {

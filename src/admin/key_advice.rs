@@ -4,7 +4,6 @@ use std::fs;
 use std::path::Path;
 
 use crate::cert::context::Context;
-use crate::machine::service;
 use etcd_base::files::Account;
 use etcd_installation::Installation;
 use etcd_storage::datadir::is_same;
@@ -28,7 +27,8 @@ pub(crate) fn chmod_command(key: &Path, context: &Context) -> String {
             sides.iter().flat_map(|tls| tls.files()).any(|file| is_same(file, key))
         })
     };
-    let mut servers = service(context).ok().flatten().into_iter().chain(Installation::running());
+    let service = Installation::of_service(context.variable("SYSTEMD_UNIT_PATH"));
+    let mut servers = service.ok().flatten().into_iter().chain(Installation::running());
     let reader = servers.find(reads_key).as_ref().and_then(account);
     let owner = || fs::metadata(key).map_or(Account::current(), |found| Account::owning(&found));
     let account = reader.unwrap_or_else(owner);

@@ -2,6 +2,7 @@
 
 pub(crate) mod args;
 pub(crate) mod cert;
+pub(crate) mod config;
 pub(crate) mod flags;
 pub(crate) mod handler;
 pub(crate) mod init;

@@ -2,24 +2,20 @@
 //! Neither starts a server or writes anything.
 
 pub(crate) mod change;
-pub(crate) mod problems;
 
 use std::ffi::OsString;
 use std::fmt::Write as _;
 
 use crate::daemon_help::{is_help_flag, is_help_word};
 use crate::key_advice::advise_for;
+use crate::machine::key_files::{certificates, key_file_error};
+use crate::machine::problems::{Problems, denials};
 use etcd_base::memory;
-use etcd_base::types::clock::unix_time;
 use etcd_base::types::phrase::Phrase;
-use etcd_config::{
-    self as config, Checked, Config, Discovery, Encryption, Exit, KeySource, Launch, Loaded,
-    MemberFile, Tls,
-};
+use etcd_config::{self as config, Checked, Config, Discovery, Exit, Launch, Loaded, MemberFile};
 use etcd_installation::{Installation, Starter};
-use etcd_net::transport::{Material, Port, peer_faults};
+use etcd_net::transport::peer_faults;
 use etcd_storage::datadir;
-use problems::{Problems, denials};
 
 const USAGE: &str = "\
 Usage:
@@ -189,45 +185,6 @@ fn verdict(path: &str, checked: &str, errors: &[String], warnings: &[String]) ->
     }
 }
 
-/// Reads the master keys that are files. A credential exists only inside its service.
-pub(super) fn key_file_error(mut settings: Encryption) -> Option<String> {
-    let is_file = |source: &KeySource| matches!(source, KeySource::File(_));
-    settings.key = settings.key.filter(is_file);
-    settings.old_keys.retain(is_file);
-    etcd_key_sources::load(&settings).err().map(|error| error.to_string())
-}
-
-/// Loads the TLS files as the listeners would, which checks keys, validity periods and cipher
-/// suites.
-pub(super) fn certificates(config: &Config, errors: &mut Vec<String>, warnings: &mut Vec<String>) {
-    let member = &config.member;
-    let client = [&member.listen_client_urls[..], &member.listen_client_http_urls].concat();
-    let sides = [
-        (
-            "client",
-            client.iter().chain(&member.listen_metrics_urls).any(|url| url.scheme.is_tls()),
-            &config.client_tls,
-            Port::Client,
-        ),
-        (
-            "peer",
-            member.listen_peer_urls.iter().any(|url| url.scheme.is_tls()),
-            &config.peer_tls,
-            Port::Peer,
-        ),
-    ];
-    for (side, listens, tls, port) in sides {
-        if listens {
-            match open(tls, config, port) {
-                Ok(lines) => {
-                    warnings.extend(lines.into_iter().map(|line| format!("{side}: {line}")))
-                }
-                Err(reason) => errors.push(format!("{side}: {reason}")),
-            }
-        }
-    }
-}
-
 /// A member starts with peer certificates that the others refuse, and needs none while it is alone.
 fn peer_certificates(config: &Config, errors: &mut Vec<String>, warnings: &mut Vec<String>) {
     let Config { member, cluster, .. } = config;
@@ -239,18 +196,6 @@ fn peer_certificates(config: &Config, errors: &mut Vec<String>, warnings: &mut V
     let faults = peer_faults(&config.peer_tls, &member.initial_advertise_peer_urls);
     let list = if has_others { errors } else { warnings };
     list.extend(faults.iter().map(|fault| format!("peer: {fault}")));
-}
-
-fn open(tls: &Tls, config: &Config, port: Port) -> Result<Vec<String>, String> {
-    let material =
-        Material::for_port(tls, &config.tls, port).map_err(|reason| reason.to_string())?;
-    let now = i64::try_from(unix_time().as_secs()).unwrap_or(i64::MAX);
-    material.check_valid_at(now).map_err(|reason| reason.to_string())?;
-    // With `--auto-tls` there is no certificate until the server generates one.
-    if material.certificate().is_some() {
-        material.server_config().map_err(|reason| reason.to_string())?;
-    }
-    Ok(material.warnings().to_vec())
 }
 
 #[cfg(test)]

@@ -4,10 +4,12 @@
 pub(crate) mod applications;
 pub(crate) mod awaited_recovery;
 mod by_flags;
+pub(crate) mod change;
 pub(crate) mod client_renewal;
 mod clone;
 pub(crate) mod enrolment;
 pub(crate) mod joined;
+pub(crate) mod key_files;
 pub(crate) mod leave;
 pub(crate) mod local_member;
 pub(crate) mod master_key;
@@ -16,6 +18,7 @@ pub(crate) mod new_cluster;
 pub(crate) mod other_member;
 pub(crate) mod policy;
 pub(crate) mod prepare;
+pub(crate) mod problems;
 #[cfg(feature = "tools")]
 pub(crate) mod recovery;
 pub(crate) mod settings;
@@ -31,7 +34,6 @@ use std::path::{Path, PathBuf};
 
 use crate::cert::context::{self, Context};
 use crate::cert::machine_set;
-use crate::config::change;
 use crate::error::CommandError;
 use etcd_base::files::{Access, Replacement, parent, replace};
 use etcd_cluster::startup::stored_identity;

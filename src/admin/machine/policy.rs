@@ -188,7 +188,7 @@ impl Adoption {
         let mut steps = Vec::new();
         match on.edits(&changes) {
             _ if changes.is_empty() => {}
-            Ok(_) => steps = crate::config::change::make(&on, &changes)?,
+            Ok(_) => steps = super::change::make(&on, &changes)?,
             Err(error) => {
                 let flags = Settings(self.settings.clone()).flags().collect::<Vec<_>>().join(" ");
                 report.warn(format!("the cluster ran with {flags}, but {error}"));

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 
 use super::report::Report;
-use crate::config::{certificates, key_file_error};
+use crate::machine::key_files::{certificates, key_file_error};
 use etcd_base::files::Account;
 use etcd_base::telemetry::metrics::Registry;
 use etcd_config::stack::Layer;

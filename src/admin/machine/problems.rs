@@ -1,8 +1,8 @@
 //! What would keep `etcd.service` from starting, as far as this machine's files tell.
 
-use super::{certificates, key_file_error};
+use super::key_files::{certificates, key_file_error};
+use super::systemctl;
 use crate::key_advice::advise_for;
-use crate::machine::systemctl;
 use crate::preflight::settings::loose_directories;
 use etcd_config::{Config, Loaded, MemberFile};
 use etcd_installation::{Advice, Installation};
@@ -12,7 +12,7 @@ use etcd_storage::datadir::may_hold_data;
 #[derive(Default)]
 pub(crate) struct Problems {
     pub(crate) errors: Vec<String>,
-    pub(super) warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
 impl Problems {
@@ -55,7 +55,7 @@ impl Problems {
     }
 }
 
-pub(super) fn denials(service: &Installation) -> Vec<String> {
+pub(crate) fn denials(service: &Installation) -> Vec<String> {
     let denial = service.denial().map(|denial| denial.to_string());
     service.private_tmp_errors().into_iter().chain(denial).collect()
 }
