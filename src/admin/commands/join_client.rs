@@ -1,5 +1,6 @@
 //! `etcd join` with the token of a client.
 
+use super::applications;
 use super::join::{
     CLIENT_URL, CONFIG_OUT, DATA_DIR, ENCRYPTION_KEY, FORCE, IF_NEEDED, PEER_URL, member_of_others,
 };
@@ -8,7 +9,7 @@ use crate::cert::role;
 use crate::commands::args::Args;
 use crate::commands::flags::{ADDRESS, NOW, SAN};
 use crate::error::CommandError;
-use crate::machine::applications::{self, Registration};
+use crate::machine::applications::{Registration, Request};
 use crate::machine::client_renewal::ClientRenewal;
 use crate::machine::enrolment::{Enrolment, NewKeys, Root, other_root};
 use crate::machine::joined::{Joined, certificate_problem, kept};
@@ -50,7 +51,9 @@ pub(super) fn run(token: &Token, args: &Args, context: &Context) -> Result<Repor
     let unused = [*ADDRESS, *CLIENT_URL, *CONFIG_FILE, *CONFIG_OUT, *DATA_DIR, *PEER_URL, *SAN];
     args.warn_of(&unused, "with the token of a client");
     args.warn_of(&[*ENCRYPTION_KEY], "with the token of a client");
-    let layout = args.home_layout(context).map_or_else(|| args.layout(), Ok)?;
+    let home = args.home_layout(context);
+    let is_in_home = home.is_some();
+    let layout = home.map_or_else(|| args.layout(), Ok)?;
     let force = args.on(&FORCE);
     let root = Root::of(token, &layout);
     let is_repeated = Joined::read(&layout).has(token) && !force;
@@ -75,7 +78,7 @@ pub(super) fn run(token: &Token, args: &Args, context: &Context) -> Result<Repor
     if let Some(preview) = args.guard(&plan)? {
         return Ok(preview);
     }
-    let registration = Registration::prepare(&token.name, &layout, args)?;
+    let registration = prepare(&token.name, &layout, applications::request(args)?.as_ref())?;
     let wanted = [(Purpose::Client, Vec::new())];
     let keys = NewKeys { force, key_type: args.key_type()? };
     let enrolment = Enrolment::request(token, &layout, &wanted, keys, None, args, context)?;
@@ -86,7 +89,7 @@ pub(super) fn run(token: &Token, args: &Args, context: &Context) -> Result<Repor
     let endpoints = reached(token, enrolment.enrolled.client_urls.clone());
     let login = Login { name: token.name.clone(), endpoints };
     login.write(&layout)?;
-    let report = complete_client(&login, &layout, registration, steps, args, context)?;
+    let report = complete_client(&login, &layout, registration, steps, is_in_home, context)?;
     enrolment.finish()?;
     Ok(report)
 }
@@ -107,10 +110,11 @@ fn keep_client(
     args: &Args,
     context: &Context,
 ) -> Result<Report, CommandError> {
-    let is_outdated = if applications::is_requested(args) {
-        Registration::is_outdated(&login.name, layout, args)?
-    } else {
-        ClientRenewal::of(&login.name, layout, args, context).is_outdated()?
+    let application = applications::request(args)?;
+    let is_in_home = args.home_layout(context).is_some();
+    let is_outdated = match &application {
+        Some(request) => Registration::is_outdated(&login.name, layout, request)?,
+        None => ClientRenewal::of(&login.name, layout, is_in_home, context).is_outdated()?,
     };
     let mut plan = Plan::default();
     if is_outdated {
@@ -120,11 +124,20 @@ fn keep_client(
         report_client(login, layout, &mut preview);
         return Ok(preview);
     }
-    let registration = Registration::prepare(&login.name, layout, args)?;
+    let registration = prepare(&login.name, layout, application.as_ref())?;
     let steps = vec![kept(&login.files(layout))];
-    let mut report = complete_client(login, layout, registration, steps, args, context)?;
+    let mut report = complete_client(login, layout, registration, steps, is_in_home, context)?;
     report.set("changed", is_outdated.into());
     Ok(report)
+}
+
+/// `None` if the client is no application.
+fn prepare(
+    name: &str,
+    layout: &Layout,
+    application: Option<&Request>,
+) -> Result<Option<Registration>, CommandError> {
+    application.map(|request| Registration::prepare(name, layout, request)).transpose()
 }
 
 /// Completes the registration, and says how the certificate is used and renewed.
@@ -133,20 +146,19 @@ fn complete_client(
     layout: &Layout,
     registration: Option<Registration>,
     mut steps: Vec<Step>,
-    args: &Args,
+    is_in_home: bool,
     context: &Context,
 ) -> Result<Report, CommandError> {
     let mut report = Report::default();
     let renewal = match registration {
         Some(registration) => registration.complete(&mut steps, &mut report)?,
-        None => {
-            ClientRenewal::of(&login.name, layout, args, context).arrange(&mut steps, &mut report)
-        }
+        None => ClientRenewal::of(&login.name, layout, is_in_home, context)
+            .arrange(&mut steps, &mut report),
     };
     report.steps(&steps);
     report_client(login, layout, &mut report);
     let trial = role::trial_command(role::in_file(&login.files(layout).certificate));
-    if args.home_layout(context).is_some() {
+    if is_in_home {
         report.next(&[format!(
             "test the connection (etcdctl finds and renews the certificate automatically):\netcdctl {trial}"
         )]);

@@ -1,5 +1,6 @@
 //! The commands of `etcd`: their flags and their help. Only this module reads a command line.
 
+mod applications;
 pub(crate) mod args;
 pub(crate) mod cert;
 pub(crate) mod config;

@@ -15,11 +15,8 @@ use serde_json::json;
 use super::systemctl;
 use crate::application::{Application, DEFAULT_DIR, files_in, protected};
 use crate::cert::{context, role};
-use crate::commands::args::Args;
-use crate::commands::flags::PKI_DIR;
 use crate::error::CommandError;
 use crate::report::Report;
-use etcd_base::args::{Flag, flags};
 use etcd_base::files::{Resolved, parent};
 use etcd_base::types::hash::sha256;
 use etcd_base::types::hex::hex;
@@ -30,33 +27,27 @@ use etcd_pki::certs::{
     read, write_all, write_json,
 };
 
-pub(crate) const APPLICATIONS_DIR: Flag<String> = Flag::new(
-    "applications-dir",
-    "Directory that lists the applications whose certificates are renewed. Default: \
-     /etc/etcd/applications.",
-)
-.placeholder("DIR");
-
-flags! { pub(crate) FLAGS + [APPLICATIONS_DIR];
-    OWNER: String = "owner",
-        "User that runs the client application and will own --pki-dir.",
-        placeholder("USER");
-    ON_RENEW: String = "on-renew",
-        "Shell command to run as root after each renewal of an application's client certificate.", placeholder("COMMAND");
-}
-
 const TIMER: &str = "etcd-applications.timer";
 /// A renewal or a command that takes longer is killed, so that the next application gets its turn.
 const TIMEOUT: Duration = Duration::from_secs(5 * 60);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-fn registry(args: &Args) -> Result<PathBuf, CommandError> {
-    context::absolute(args.get(&APPLICATIONS_DIR).unwrap_or(DEFAULT_DIR))
+/// How an application is to be registered. What it leaves open stays as it is registered.
+pub(crate) struct Request {
+    /// The directory that lists the applications.
+    pub(crate) registry: PathBuf,
+    /// A user's name or `UID:GID`. The user need not exist before the registration.
+    pub(crate) owner: Option<String>,
+    /// An empty command removes the registered one.
+    pub(crate) on_renew: Option<String>,
+    /// Whether the operator has chosen the certificate directory.
+    pub(crate) is_dir_named: bool,
 }
 
-/// Whether the command line has a flag of an application.
-pub(crate) fn is_requested(args: &Args) -> bool {
-    FLAGS.iter().any(|flag| args.is_given(flag))
+impl Default for Request {
+    fn default() -> Self {
+        Self { registry: DEFAULT_DIR.into(), owner: None, on_renew: None, is_dir_named: false }
+    }
 }
 
 /// Whether the directory is, or lies in, that of a member. No application can have it.
@@ -73,56 +64,48 @@ pub(crate) struct Registration {
 }
 
 impl Registration {
-    /// Checks the flags and makes the directories, before a token is spent. `None` if the client is
-    /// no application. What is registered for this directory stays, unless a flag changes it.
+    /// Checks the request and makes the directories, before a token is spent.
     pub(crate) fn prepare(
         name: &str,
         layout: &Layout,
-        args: &Args,
-    ) -> Result<Option<Self>, CommandError> {
-        if !is_requested(args) {
-            return Ok(None);
-        }
-        if args.get(&PKI_DIR).is_none() || is_members(layout) {
+        request: &Request,
+    ) -> Result<Self, CommandError> {
+        if !request.is_dir_named || is_members(layout) {
             let hint = "an application needs a directory of its own; specify a new directory with \
                  --pki-dir";
             return Err(CommandError::Usage(hint.to_owned()));
         }
-        Self::new(name, layout.dir(), context::owner(args.get(&OWNER))?, args).map(Some)
+        Self::new(name, layout.dir(), context::owner(request.owner.as_deref())?, request)
     }
 
     /// For a client that has its certificate already, which belongs to the owner of the directory.
-    pub(crate) fn for_owner_of(
-        name: &str,
-        layout: &Layout,
-        args: &Args,
-    ) -> Result<Self, CommandError> {
-        let (_, before) = find(&registry(args)?, name, layout.dir())?;
+    pub(crate) fn for_owner_of(name: &str, layout: &Layout) -> Result<Self, CommandError> {
+        let request = Request::default();
+        let (_, before) = find(&request.registry, name, layout.dir())?;
         let owner = Owner::of(layout.dir())?.filter(|_| before.is_none());
-        Self::new(name, layout.dir(), owner, args)
+        Self::new(name, layout.dir(), owner, &request)
     }
 
     fn new(
         name: &str,
         dir: &Path,
         given: Option<Owner>,
-        args: &Args,
+        request: &Request,
     ) -> Result<Self, CommandError> {
-        let registry = registry(args)?;
-        make_dir(&registry, 0o755, None)?;
-        protected(&registry)?;
-        rustix::fs::access(&registry, rustix::fs::Access::WRITE_OK).map_err(|error| {
+        let registry = &request.registry;
+        make_dir(registry, 0o755, None)?;
+        protected(registry)?;
+        rustix::fs::access(registry, rustix::fs::Access::WRITE_OK).map_err(|error| {
             CommandError::Failed(format!(
                 "cannot write to {}: {error}; run the command as root",
                 registry.display()
             ))
         })?;
-        let (path, before) = find(&registry, name, dir)?;
+        let (path, before) = find(registry, name, dir)?;
         let given =
             given.or(before.as_ref().map(|before| Owner { uid: before.uid, gid: before.gid }));
-        let on_renew = before.filter(|_| !args.is_given(&ON_RENEW)).map(|before| before.on_renew);
-        let on_renew =
-            on_renew.unwrap_or_else(|| args.get(&ON_RENEW).unwrap_or_default().to_owned());
+        let registered = before.map(|before| before.on_renew);
+        let on_renew = request.on_renew.clone().or(registered).unwrap_or_default();
         let Owner { uid, gid } = claim(dir, given)?;
         let application =
             Application { name: name.to_owned(), pki_dir: dir.to_owned(), uid, gid, on_renew };
@@ -139,19 +122,18 @@ impl Registration {
         Ok(registration)
     }
 
-    /// Whether the application is not registered as the flags say, or its timer is disabled.
+    /// Whether the application is not registered as requested, or its timer is disabled.
     pub(crate) fn is_outdated(
         name: &str,
         layout: &Layout,
-        args: &Args,
+        request: &Request,
     ) -> Result<bool, CommandError> {
-        let registry = registry(args)?;
-        let (_, Some(before)) = find(&registry, name, layout.dir())? else { return Ok(true) };
-        let owner = context::owner(args.get(&OWNER))?;
+        let registry = &request.registry;
+        let (_, Some(before)) = find(registry, name, layout.dir())? else { return Ok(true) };
+        let owner = context::owner(request.owner.as_deref())?;
         let has_timer = registry == Path::new(DEFAULT_DIR) && systemctl::is_booted();
         Ok(owner.is_some_and(|owner| (owner.uid, owner.gid) != (before.uid, before.gid))
-            || (args.is_given(&ON_RENEW)
-                && args.get(&ON_RENEW).unwrap_or_default() != before.on_renew)
+            || request.on_renew.as_ref().is_some_and(|command| *command != before.on_renew)
             || (has_timer && systemctl::is_disabled(TIMER)))
     }
 
@@ -330,21 +312,21 @@ fn run(command: &mut Command) -> Result<(), String> {
     Err(format!("it was killed after {TIMEOUT:?}"))
 }
 
-/// Renews the applications that the arguments name, or all. One that fails does not stop the others.
+/// Renews the applications with these `names`, or all. One that fails does not stop the others.
 pub(crate) fn renew_all(
-    args: &Args,
+    registry: &Path,
+    names: &[String],
     force: bool,
     issuers: &[String],
 ) -> Result<Report, CommandError> {
-    let registry = registry(args)?;
     let named: Vec<PathBuf> =
-        args.rest.iter().map(|name| registry.join(format!("{name}.json"))).collect();
-    let paths = if named.is_empty() { files_in(&registry)? } else { named };
+        names.iter().map(|name| registry.join(format!("{name}.json"))).collect();
+    let paths = if named.is_empty() { files_in(registry)? } else { named };
     let mut report = Report::default();
     if paths.is_empty() {
         report.say(format!("No application is registered in {}.", registry.display()));
     }
-    let _lock = paths.first().map(|_| lock_dir(&registry)).transpose()?;
+    let _lock = paths.first().map(|_| lock_dir(registry)).transpose()?;
     let mut steps = Vec::new();
     let mut skipped = Vec::new();
     for path in paths {

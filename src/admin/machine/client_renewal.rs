@@ -2,10 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use super::applications::{self, Registration};
+use super::applications::{self, Registration, Request};
 use super::systemctl;
 use crate::cert::context::Context;
-use crate::commands::args::Args;
 use crate::error::CommandError;
 use crate::report::Report;
 use etcd_base::types::pki_files::DEFAULT_DIR;
@@ -51,28 +50,32 @@ impl Situation<'_> {
 pub(crate) struct ClientRenewal<'a> {
     name: &'a str,
     layout: &'a Layout,
-    args: &'a Args,
     renewer: Renewer,
     is_root: bool,
     package: Option<Installation>,
 }
 
 impl<'a> ClientRenewal<'a> {
-    pub(crate) fn of(name: &'a str, layout: &'a Layout, args: &'a Args, context: &Context) -> Self {
+    pub(crate) fn of(
+        name: &'a str,
+        layout: &'a Layout,
+        is_in_home: bool,
+        context: &Context,
+    ) -> Self {
         let package = super::service(context).ok().flatten();
         let package =
             package.filter(|package| package.has_unit(MACHINE_TIMER) && systemctl::is_booted());
         let is_root = rustix::process::geteuid().is_root();
         let situation = Situation {
             dir: layout.dir(),
-            is_in_home: args.home_layout(context).is_some(),
+            is_in_home,
             is_root,
             timers_dir: package
                 .as_ref()
                 .map(|package| package.pki_dir().unwrap_or_else(|| DEFAULT_DIR.into())),
             is_members: applications::is_members(layout),
         };
-        Self { name, layout, args, renewer: situation.renewer(), is_root, package }
+        Self { name, layout, renewer: situation.renewer(), is_root, package }
     }
 
     /// Whether [`Self::arrange`] would change anything.
@@ -80,7 +83,7 @@ impl<'a> ClientRenewal<'a> {
         match self.renewer {
             Renewer::MachineTimer => Ok(self.is_root && systemctl::is_disabled(MACHINE_TIMER)),
             Renewer::ApplicationsTimer => {
-                Registration::is_outdated(self.name, self.layout, self.args)
+                Registration::is_outdated(self.name, self.layout, &Request::default())
             }
             Renewer::Etcdctl | Renewer::Operator => Ok(false),
         }
@@ -95,7 +98,7 @@ impl<'a> ClientRenewal<'a> {
                 systemctl::enable_now(MACHINE_TIMER).map(|()| None)
             }
             Renewer::ApplicationsTimer => {
-                let registration = Registration::for_owner_of(self.name, self.layout, self.args);
+                let registration = Registration::for_owner_of(self.name, self.layout);
                 registration.and_then(|registration| registration.complete(steps, report))
             }
             Renewer::MachineTimer | Renewer::Operator => return Some(self.advice()),

@@ -4,12 +4,12 @@ use serde_json::json;
 
 use crate::cert::context::{self, Context, short_duration};
 use crate::cert::gitignore;
+use crate::commands::applications::{APPLICATIONS_DIR, registry};
 use crate::commands::args::Args;
 use crate::commands::flags::{KEY_TYPE, PKI_DIR};
 use crate::commands::handler::{command, perform};
 use crate::error::CommandError;
-use crate::machine::applications::{self, APPLICATIONS_DIR};
-use crate::machine::service;
+use crate::machine::{applications, service};
 use crate::report::Report;
 use etcd_base::args::flags;
 use etcd_base::types::clock::unix_time;
@@ -69,7 +69,8 @@ cert renew admin --key-type rsa",
 pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     if args.on(&APPLICATIONS) {
         args.warn_of(&[*SAN, *TTL, *KEY_TYPE, *IF_NEEDED], "with --applications");
-        return applications::renew_all(args, args.on(&FORCE), &args.list(&ISSUER));
+        let issuers = args.list(&ISSUER);
+        return applications::renew_all(&registry(args)?, &args.rest, args.on(&FORCE), &issuers);
     }
     args.warn_of(&[*APPLICATIONS_DIR], "without --applications");
     if !args.on(&IF_NEEDED) {
