@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 use super::commands::cert::{self, explain};
 use super::commands::handler::warn_of_variables;
-use super::commands::{config, init, join, rejoin, setup_unit, token_input};
+use super::commands::{config, init, join, leave, prepare, rejoin, setup_unit, token_input};
 use super::{machine, preflight};
 use etcd_base::args::Dialect;
 use etcd_base::types::version::Level;
@@ -35,17 +35,17 @@ static COMMANDS: &[&Command] = &[
     &Command { takes_server_flags: true, ..command("", "Starts a server") },
     &Command { path: "init", ..init::COMMAND },
     &Command { path: "join", ..join::COMMAND },
-    &Command { path: "leave", ..machine::leave::COMMAND },
+    &Command { path: "leave", ..leave::COMMAND },
     &rejoin::COMMAND,
     #[cfg(feature = "tools")]
     &machine::recovery::COMMAND,
-    &machine::prepare::COMMAND,
+    &prepare::COMMAND,
     &cert::GROUP,
     &init::COMMAND,
     &cert::serve::COMMAND,
     &cert::token::COMMAND,
     &join::COMMAND,
-    &machine::leave::COMMAND,
+    &leave::COMMAND,
     &cert::issue::COMMAND,
     &cert::status::COMMAND,
     &cert::list::COMMAND,

@@ -42,3 +42,13 @@ pub(crate) const ENDPOINTS: Flag<Vec<String>> =
     Flag::new("endpoints", "Client URLs of the cluster.")
         .default("https://127.0.0.1:2379")
         .placeholder("URL,…");
+pub(crate) const CONFIG_FILE: Flag<String> = Flag::new(
+    "config-file",
+    "The member's configuration file. Default: that of etcd.service, or etcd.conf.yml beside --pki-dir.",
+)
+.placeholder("FILE");
+pub(crate) const MEMBER_ENDPOINTS: Flag<Vec<String>> = Flag::new(
+    "endpoints",
+    "Client URLs of the cluster. Default: the URLs known to the local member.",
+)
+.placeholder("URL,…");

@@ -3,11 +3,10 @@
 use super::{applications, join_client, token_input};
 use crate::cert::context::Context;
 use crate::commands::args::Args;
-use crate::commands::flags::{ADDRESS, KEY_TYPE, NOW, SAN};
+use crate::commands::flags::{ADDRESS, CONFIG_FILE, KEY_TYPE, NOW, SAN};
 use crate::commands::handler::{command, perform_as};
 use crate::error::CommandError;
 use crate::machine::Machine;
-use crate::machine::local_member::CONFIG_FILE;
 use crate::machine::member::Member;
 use crate::machine::other_member::Setup;
 use crate::machine::takeover;

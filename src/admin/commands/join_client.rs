@@ -7,13 +7,12 @@ use super::join::{
 use crate::cert::context::{self, Context};
 use crate::cert::role;
 use crate::commands::args::Args;
-use crate::commands::flags::{ADDRESS, NOW, SAN};
+use crate::commands::flags::{ADDRESS, CONFIG_FILE, NOW, SAN};
 use crate::error::CommandError;
 use crate::machine::applications::{Registration, Request};
 use crate::machine::client_renewal::ClientRenewal;
 use crate::machine::enrolment::{Enrolment, NewKeys, Root, other_root};
 use crate::machine::joined::{Joined, certificate_problem, kept};
-use crate::machine::local_member::CONFIG_FILE;
 use crate::report::Report;
 use crate::user_certificate::Login;
 use etcd_base::types::url::Url;

@@ -9,6 +9,8 @@ pub(crate) mod handler;
 pub(crate) mod init;
 pub(crate) mod join;
 mod join_client;
+pub(crate) mod leave;
+pub(crate) mod prepare;
 pub(crate) mod rejoin;
 pub(crate) mod setup_unit;
 pub(crate) mod token_input;

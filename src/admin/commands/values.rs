@@ -4,10 +4,11 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::args::Args;
-use super::flags::{ADDRESS, PKI_DIR, ROLE};
+use super::flags::{ADDRESS, CONFIG_FILE, PKI_DIR, ROLE};
 use crate::cert::context::{Context, absolute, is_default_dir};
 use crate::cert::role;
 use crate::error::CommandError;
+use crate::machine::local_member::Location;
 use crate::machine::settings::is_foreign;
 use crate::user_certificate;
 use etcd_base::args::Flag;
@@ -38,6 +39,15 @@ impl Args {
     pub(crate) fn own_layout(&self, context: &Context) -> Result<Layout, CommandError> {
         let home = self.home_layout(context).filter(|home| home.root().exists());
         home.map_or_else(|| self.layout(), Ok)
+    }
+
+    /// Where `--pki-dir` and `--config-file` say that the member is.
+    pub(crate) fn location(&self) -> Result<Location, CommandError> {
+        Ok(Location {
+            layout: self.layout()?,
+            is_dir_named: self.get(&PKI_DIR).is_some(),
+            config_file: self.get(&CONFIG_FILE).map(str::to_owned),
+        })
     }
 
     /// The value of `--address`, validated.

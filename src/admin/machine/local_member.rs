@@ -2,32 +2,26 @@
 
 use super::Machine;
 use crate::cert::context::Context;
-use crate::commands::args::Args;
-use crate::commands::flags::PKI_DIR;
 use crate::error::CommandError;
-use etcd_base::args::Flag;
 use etcd_config::Config;
 use etcd_installation::{Certificates, Installation};
+use etcd_pki::certs::Layout;
 
-pub(crate) const CONFIG_FILE: Flag<String> = Flag::new(
-    "config-file",
-    "The member's configuration file. Default: that of etcd.service, or etcd.conf.yml beside --pki-dir.",
-)
-.placeholder("FILE");
+/// Where the member's certificates and settings are.
+pub(crate) struct Location {
+    pub(crate) layout: Layout,
+    /// Whether the operator has chosen `layout`. Otherwise `config_file` says where the certificates
+    /// are.
+    pub(crate) is_dir_named: bool,
+    pub(crate) config_file: Option<String>,
+}
 
-pub(crate) const ENDPOINTS: Flag<Vec<String>> = Flag::new(
-    "endpoints",
-    "Client URLs of the cluster. Default: the URLs known to the local member.",
-)
-.placeholder("URL,…");
-
-/// Without `--pki-dir`, a `--config-file` also says where the certificates are.
-pub(crate) fn machine(args: &Args, context: &Context) -> Result<Machine, CommandError> {
-    let layout = args.layout()?;
-    let Some(file) = args.get(&CONFIG_FILE) else { return Machine::find(layout, None, context) };
+pub(crate) fn machine(location: &Location, context: &Context) -> Result<Machine, CommandError> {
+    let layout = location.layout.clone();
+    let Some(file) = &location.config_file else { return Machine::find(layout, None, context) };
     let mut machine = Machine::to_repair(layout.clone(), Some(file), &[], context)?;
     machine.config()?;
-    if args.get(&PKI_DIR).is_some() {
+    if location.is_dir_named {
         machine.layout = layout;
     } else if !matches!(machine.installation.certificates(), Certificates::Ours(_)) {
         return Err(not_our_certificates(file));

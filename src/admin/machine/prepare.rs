@@ -1,6 +1,5 @@
-//! `etcd prepare`: makes a cluster's CAs and a token for each machine, before any of them exists.
+//! Makes a cluster's CAs and a token for each machine, before any of them exists.
 
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -10,54 +9,17 @@ use zeroize::Zeroizing;
 
 use crate::cert::context::{self, Context, timestamp};
 use crate::cert::gitignore;
-use crate::commands::args::Args;
-use crate::commands::handler::{command, perform_as};
 use crate::error::CommandError;
 use crate::report::Report;
-use etcd_base::args::flags;
 use etcd_base::types::url::Url;
-use etcd_command::Command;
-use etcd_command::go_flags::{OUTPUT, WRITE_OUT};
-use etcd_command::guard::{DRY_RUN, Plan};
+use etcd_command::guard::Plan;
 use etcd_installation::CertTask;
 use etcd_pki::certs::{
-    Action, Layout, Lifetimes, New, Pki, Step, check_name, is_reserved, lock_dir, make_dir, read,
-    read_json, remove_tree, write_all, write_json,
+    Action, Layout, Lifetimes, New, Pki, Step, lock_dir, make_dir, read, read_json, remove_tree,
+    write_all, write_json,
 };
-use etcd_pki::issuer::{IssuerAddress, PORT, prepare_tokens};
+use etcd_pki::issuer::{IssuerAddress, prepare_tokens};
 
-flags! { FLAGS + [DRY_RUN, WRITE_OUT, OUTPUT];
-    OUT: String = "out", "The directory for the root key and the tokens.", placeholder("DIR");
-    TTL: String = "ttl", "How long the tokens are valid.", placeholder("24h");
-    ISSUER_PORT: String = "issuer-port",
-        "Port on which `etcd cert serve` will listen on the members, if not the default.",
-        placeholder("2382");
-}
-
-pub(crate) static COMMAND: Command = Command {
-    description: "\
-Runs on any computer, without root and without a network. It writes the root key, which no
-server needs, the root certificate, and NAME.token for each member. Every machine then runs
-`etcd join --token-file NAME.token --now`, in any order or all at once.
-
-The first member's token holds the keys of the issuing CAs, so keep it out of cloud-init user
-data. `etcd join` removes the keys from the file that it has read; delete any other copy. Each
-remaining token works once, from its member's address, until it expires. Repeating the command
-changes nothing.",
-    example: "prepare db1=10.0.0.5 db2=10.0.0.6 db3=10.0.0.7 --out cluster",
-    flags: FLAGS,
-    inherited: &[],
-    run: Some(|_, parsed, env| perform_as("etcd prepare", run, parsed, env)),
-    ..command(
-        "prepare",
-        "NAME=ADDRESS... --out DIR [flags]",
-        "Creates the root key and join tokens for an unattended setup",
-    )
-};
-
-const DEFAULT_TTL: Duration = Duration::from_secs(24 * 3600);
-/// Keeps the first token below the size limit of tokens.
-const MAX_MEMBERS: usize = 32;
 /// Written last, so it says that the directory is complete.
 const MANIFEST: &str = "prepared.json";
 /// Has the CAs until the directory is complete, so that an interrupted run keeps its root.
@@ -74,60 +36,48 @@ struct Manifest {
     expires: u64,
 }
 
-fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
-    let wanted = Manifest::of(args, context)?;
-    let dir = args.get(&OUT).ok_or_else(|| CommandError::Usage("--out is needed".to_owned()))?;
-    let dir = context::absolute(dir)?;
-    if args.on(&DRY_RUN) {
-        return Ok(match wanted.earlier_in(&dir)? {
-            Some(earlier) => earlier.report(&dir, Action::Kept, context),
+/// What `etcd prepare` is asked to do.
+pub(crate) struct Request {
+    /// Names and addresses. The first member gets the CA keys.
+    pub(crate) members: Vec<(String, String)>,
+    pub(crate) issuer_port: u16,
+    /// How long the tokens are valid.
+    pub(crate) ttl: Duration,
+    pub(crate) dir: PathBuf,
+    pub(crate) is_dry_run: bool,
+}
+
+pub(crate) fn run(request: &Request, context: &Context) -> Result<Report, CommandError> {
+    let wanted = Manifest {
+        members: request.members.clone(),
+        issuer_port: request.issuer_port,
+        expires: context.now.saturating_add(request.ttl).as_secs(),
+    };
+    let dir = &request.dir;
+    if request.is_dry_run {
+        return Ok(match wanted.earlier_in(dir)? {
+            Some(earlier) => earlier.report(dir, Action::Kept, context),
             None => {
                 let mut plan = Plan::default();
-                for step in wanted.files(&dir, Action::Made) {
+                for step in wanted.files(dir, Action::Made) {
                     plan.change(format!("make {}", step.path.display()));
                 }
                 Report::preview(&plan)
             }
         });
     }
-    make_dir(&dir, 0o700, None)?;
-    let _lock = lock_dir(&dir)?;
-    gitignore::cover(&dir);
-    let report = match wanted.earlier_in(&dir)? {
-        Some(earlier) => earlier.report(&dir, Action::Kept, context),
+    make_dir(dir, 0o700, None)?;
+    let _lock = lock_dir(dir)?;
+    gitignore::cover(dir);
+    let report = match wanted.earlier_in(dir)? {
+        Some(earlier) => earlier.report(dir, Action::Kept, context),
         None => {
-            wanted.write(&dir, context)?;
-            wanted.report(&dir, Action::Made, context)
+            wanted.write(dir, context)?;
+            wanted.report(dir, Action::Made, context)
         }
     };
     remove_tree(&dir.join(UNFINISHED))?;
     Ok(report)
-}
-
-fn parse_member(word: &str) -> Result<(String, String), CommandError> {
-    let invalid = |problem: &str| CommandError::Usage(format!("{word:?}: {problem}"));
-    let (name, host) = word.split_once('=').ok_or_else(|| invalid("write NAME=ADDRESS"))?;
-    check_name(name).map_err(|error| invalid(&error.to_string()))?;
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-.".contains(letter);
-    if !name.chars().all(|letter| is_plain(letter) || letter == '_') || is_reserved(name) {
-        return Err(invalid(
-            "a member name may contain only letters, digits, dots, dashes and underscores",
-        ));
-    }
-    let host = host.to_ascii_lowercase();
-    let is_host_name = host.len() <= 253
-        && host.chars().all(is_plain)
-        && host.contains(|letter: char| letter.is_ascii_alphabetic());
-    match host.parse::<IpAddr>() {
-        Ok(address) if !address.is_unspecified() => Ok((name.to_owned(), address.to_string())),
-        Err(_) if is_host_name && host != "localhost" && !is_reserved(&host) => {
-            Ok((name.to_owned(), host))
-        }
-        _ => Err(invalid(
-            "specify the address or host name at which other machines reach the member, without \
-             scheme and port",
-        )),
-    }
 }
 
 fn token_file(dir: &Path, name: &str) -> PathBuf {
@@ -135,31 +85,6 @@ fn token_file(dir: &Path, name: &str) -> PathBuf {
 }
 
 impl Manifest {
-    fn of(args: &Args, context: &Context) -> Result<Self, CommandError> {
-        let mut members: Vec<(String, String)> = Vec::new();
-        for word in args.rest.iter().flat_map(|word| word.split_terminator(',')) {
-            let member = parse_member(word)?;
-            if members.iter().any(|(name, address)| *name == member.0 || *address == member.1) {
-                return Err(CommandError::Usage(format!(
-                    "{word:?}: duplicate name or address; each member needs a name and an \
-                     address of its own"
-                )));
-            }
-            members.push(member);
-        }
-        if !(1..=MAX_MEMBERS).contains(&members.len()) {
-            return Err(CommandError::Usage(format!(
-                "specify 1 to {MAX_MEMBERS} members, each as NAME=ADDRESS"
-            )));
-        }
-        let port = args.get(&ISSUER_PORT).map_or(Some(PORT), |text| text.parse().ok());
-        let issuer_port = port
-            .filter(|port| *port != 0)
-            .ok_or_else(|| CommandError::Usage("--issuer-port is 1 to 65535".to_owned()))?;
-        let expires = context.now.saturating_add(args.ttl(&TTL)?.unwrap_or(DEFAULT_TTL)).as_secs();
-        Ok(Self { members, issuer_port, expires })
-    }
-
     /// What an earlier run has prepared for the same members. Fails if `dir` has another cluster's files.
     fn earlier_in(&self, dir: &Path) -> Result<Option<Self>, CommandError> {
         let Some(earlier) = read_json::<Self>(&dir.join(MANIFEST))? else {

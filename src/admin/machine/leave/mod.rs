@@ -1,4 +1,4 @@
-//! `etcd leave`: removes a member, and revokes what its machine holds.
+//! Removes a member, and revokes what its machine holds.
 
 mod successor;
 mod this_machine;
@@ -7,17 +7,13 @@ use std::time::{Duration, Instant};
 
 use crate::cert::context::{self, Context};
 use crate::cert::revocation;
-use crate::commands::args::Args;
-use crate::commands::handler::{command, perform_as};
 use crate::error::CommandError;
 use crate::machine::Machine;
-use crate::machine::local_member::{self, CONFIG_FILE, ENDPOINTS};
+use crate::machine::local_member::{self, Location};
 use crate::machine::voters::Voters;
-use crate::report::Report;
-use etcd_base::args::flags;
+use crate::report::{Report, guard};
 use etcd_base::files::Stamp;
-use etcd_command::Command;
-use etcd_command::guard::{ACCEPT_LOSS, DRY_RUN, Harm, Plan, YES};
+use etcd_command::guard::{Consent, Harm, Plan};
 use etcd_config::Config;
 use etcd_installation::{CertTask, RotationStep};
 use etcd_pki::certs::{Action, CertificateInfo, Layout, Pki, Purpose, Side, Step};
@@ -25,47 +21,25 @@ use etcd_pki::issuer::{Cluster, EnrolClient, IssuerAddress, IssuerError, NotYet,
 use etcd_proto::enrol::{DismissResponse, Dismissed};
 use etcd_proto::etcdserverpb::Member;
 
-flags! {
-    FLAGS + [CONFIG_FILE, ENDPOINTS, DRY_RUN, YES, ACCEPT_LOSS];
-    TIMEOUT: String = "timeout",
-        "How long to retry a request that the cluster cannot serve yet.", placeholder("1m");
-    FORCE: bool = "force",
-        "Remove a running member even if NAME could also mean an earlier machine that the member \
-         replaced.";
-}
-
-pub(crate) static COMMAND: Command = Command {
-    description: "\
-Removes the member NAME unless that was done before, revokes its certificates, and says whether the
-CAs must be replaced. It connects with this machine's administrator certificate.
-It refuses if the members that remain and are up would not form a quorum.
-
-On the member's own machine it also stops and disables the services, and deletes the keys of the
-member and of the CAs. The data is kept. The issuer of another machine must be running.
-
-For a lost machine, run the command on any other member. The lost machine's issuer stops signing
-as soon as it contacts another issuer. The exit code is 1 if the machine keeps some access, such
-as the CA keys.
-
-If a replacement machine now uses NAME, the replacement stays a member. Only the certificates of
-the earlier machines are revoked, and the exit code is 1.",
-    example: "leave db3",
-    flags: FLAGS,
-    run: Some(|_, parsed, env| perform_as("etcd leave", run, parsed, env)),
-    ..command("cert leave", "NAME [flags]", "Removes a member and revokes its certificates")
-};
-
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
-    let Some(name) = args.rest.first().filter(|name| args.rest.len() == 1 && !name.is_empty())
-    else {
-        return Err(CommandError::Usage("specify one member: etcd leave NAME".to_owned()));
-    };
-    let timeout = args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
-    args.consent()?;
-    let machine = local_member::machine(args, context)?;
+/// What `etcd leave` is asked to do.
+pub(crate) struct Request {
+    /// The member that leaves.
+    pub(crate) name: String,
+    pub(crate) location: Location,
+    /// Client URLs of the cluster. Without any, those that the local member knows are used.
+    pub(crate) endpoints: Vec<String>,
+    /// How long a call is retried that the cluster cannot serve yet.
+    pub(crate) timeout: Duration,
+    /// Whether a running member is removed even if `name` could also mean its predecessor.
+    pub(crate) force: bool,
+    pub(crate) consent: Consent,
+}
+
+pub(crate) fn run(request: &Request, context: &Context) -> Result<Report, CommandError> {
+    let name = &request.name;
+    let machine = local_member::machine(&request.location, context)?;
     if matches!(machine.layout.root().try_exists(), Ok(false)) {
         return Err(local_member::not_our_certificates(
             &machine.layout.dir().display().to_string(),
@@ -82,10 +56,10 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
             "nothing was changed, because a cluster without a quorum cannot remove a member. {outage}"
         )));
     }
-    let endpoints = match (args.list(&ENDPOINTS), &config) {
-        (given, _) if !given.is_empty() => given,
-        (_, Some(config)) => client_urls(config, voters.as_ref(), name),
-        (_, None) => {
+    let endpoints = match &config {
+        _ if !request.endpoints.is_empty() => request.endpoints.clone(),
+        Some(config) => client_urls(config, voters.as_ref(), name),
+        None => {
             return Err(CommandError::Usage(format!(
                 "{} does not exist, so the cluster's endpoints are unknown; pass --endpoints or \
                  --config-file",
@@ -94,7 +68,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         }
     };
     let cluster = Cluster::as_admin(&machine.layout, endpoints);
-    let departure = Departure { name, machine: &machine, cluster, voters, timeout, args };
+    let departure = Departure { name, machine: &machine, cluster, voters, request };
     match &config {
         Some(own) if machine.is_set_up() && own.member.name == *name => {
             departure.of_this_machine(own)
@@ -121,8 +95,7 @@ struct Departure<'a> {
     cluster: Cluster,
     /// `None` if this machine cannot call the peer ports.
     voters: Option<Voters>,
-    timeout: Duration,
-    args: &'a Args,
+    request: &'a Request,
 }
 
 impl Departure<'_> {
@@ -149,7 +122,7 @@ impl Departure<'_> {
     }
 
     fn members_without(&self, id: Option<u64>) -> Result<Vec<Member>, CommandError> {
-        let deadline = Instant::now() + self.timeout;
+        let deadline = Instant::now() + self.request.timeout;
         let result = context::block_on(async {
             loop {
                 match self.cluster.members_without(id).await {
@@ -259,7 +232,7 @@ impl Departure<'_> {
         let id = leaving.as_ref().map(|member| member.id);
         members.retain(|member| Some(member.id) != id);
         // Before the issuers are called, since one on a machine that is down takes long to fail.
-        let preview = self.args.guard(&self.plan(id)?)?;
+        let preview = guard(&self.plan(id)?, &self.request.consent)?;
         if preview.is_none()
             && let Ok(pki) = Pki::open(layout.clone(), context.now)
         {
@@ -272,13 +245,12 @@ impl Departure<'_> {
             retires_predecessors: false,
         };
         if self.dismiss(layout, dismissed(true), &members, context)?.is_repeated
-            && !self.args.on(&FORCE)
+            && !self.request.force
             && let Some(member) = &leaving
             && self.is_running(member)?
         {
             members.push(member.clone());
-            let done =
-                self.dismiss(layout, self.for_predecessors(member.id)?, &members, context)?;
+            let done = self.dismiss(layout, self.for_predecessors(member.id), &members, context)?;
             return Err(self.spared(&format!("at {}", member.client_ur_ls.join(",")), &done));
         }
         if let Some(preview) = preview {

@@ -1,6 +1,6 @@
 //! Keeps a command that is meant for a lost machine from removing its successor.
 
-use super::{Departure, FORCE};
+use super::Departure;
 use crate::cert::{context, revocation};
 use crate::error::CommandError;
 use etcd_base::types::clock::unix_time;
@@ -19,13 +19,13 @@ impl Departure<'_> {
     }
 
     /// The request that retires only the predecessors of the member `id`.
-    pub(super) fn for_predecessors(&self, id: u64) -> Result<Dismissed, CommandError> {
-        Ok(Dismissed {
+    pub(super) fn for_predecessors(&self, id: u64) -> Dismissed {
+        Dismissed {
             name: self.name.to_owned(),
             member_id: id,
             dry_run: true,
-            retires_predecessors: !self.args.consent()?.dry_run,
-        })
+            retires_predecessors: !self.request.consent.dry_run,
+        }
     }
 
     /// Fails if this machine, which is the member `id`, has taken over its name from another.
@@ -34,11 +34,11 @@ impl Departure<'_> {
         id: u64,
         issuers: &IssuerAddress,
     ) -> Result<(), CommandError> {
-        if self.args.on(&FORCE) {
+        if self.request.force {
             return Ok(());
         }
         let peer = self.machine.layout.pair(Purpose::Peer, "");
-        let request = self.for_predecessors(id)?;
+        let request = self.for_predecessors(id);
         match context::block_on(EnrolClient::of(issuers).dismiss(&peer, &request))? {
             Ok(response) if response.is_repeated => Err(self.spared("here", &response)),
             Ok(_) if self.is_successor_by_own_records(id) => {

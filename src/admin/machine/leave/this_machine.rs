@@ -8,7 +8,7 @@ use super::Departure;
 use crate::cert::context;
 use crate::error::CommandError;
 use crate::machine::systemctl;
-use crate::report::Report;
+use crate::report::{Report, guard};
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::hex::hex;
 use etcd_base::types::transition;
@@ -46,7 +46,7 @@ impl Departure<'_> {
             plan.change("stop and disable etcd.service, its issuer and its backups");
         }
         plan.change("delete the keys of the member and of the CAs from this machine");
-        if let Some(preview) = self.args.guard(&plan)? {
+        if let Some(preview) = guard(&plan, &self.request.consent)? {
             return Ok(preview);
         }
         let mut report = Report::default();

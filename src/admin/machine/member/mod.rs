@@ -15,6 +15,7 @@ use super::clone::{self, Original};
 use super::enrolment::{Enrolment, NewKeys, Root, other_root};
 use crate::cert::context::{self, Context};
 use crate::commands::args::Args;
+use crate::commands::flags::CONFIG_FILE;
 use crate::commands::flags::{NOW, SAN};
 use crate::commands::join::{
     CLIENT_URL, CONFIG_OUT, DATA_DIR, FORCE, PEER_URL, TIMEOUT, member_of_others,
@@ -22,7 +23,6 @@ use crate::commands::join::{
 use crate::error::CommandError;
 use crate::machine::Machine;
 use crate::machine::joined::how_to_rejoin;
-use crate::machine::local_member::CONFIG_FILE;
 use crate::machine::policy::Adoption;
 use crate::machine::settings::{
     self, INITIAL_CLUSTER, INITIAL_STATE, NAME, STANDBY, Settings, is_foreign,

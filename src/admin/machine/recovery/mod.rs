@@ -17,11 +17,10 @@ use rustix::fs::Mode;
 use rustix::process::umask;
 
 use super::Machine;
-use super::local_member::CONFIG_FILE;
 use crate::cert::context::Context;
 use crate::commands::args::Args;
 use crate::commands::cert::recover::{ISSUER, TRUST};
-use crate::commands::flags::ADDRESS;
+use crate::commands::flags::{ADDRESS, CONFIG_FILE};
 use crate::commands::handler::{command, perform_as};
 use crate::error::CommandError;
 use crate::report::Report;

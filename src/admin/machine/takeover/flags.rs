@@ -2,11 +2,11 @@
 
 use super::old_member::parse;
 use crate::commands::args::Args;
+use crate::commands::flags::CONFIG_FILE;
 use crate::commands::flags::{ADDRESS, FORCE};
 use crate::commands::init;
 use crate::commands::join;
 use crate::error::CommandError;
-use crate::machine::local_member::CONFIG_FILE;
 use etcd_base::types::url::Url;
 use etcd_config::{Config, Launch};
 use etcd_storage::datadir::is_same;

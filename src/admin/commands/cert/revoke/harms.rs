@@ -2,9 +2,9 @@
 
 use crate::cert::context;
 use crate::commands::args::Args;
+use crate::commands::flags::MEMBER_ENDPOINTS;
 use crate::error::CommandError;
 use crate::machine::Machine;
-use crate::machine::local_member::ENDPOINTS;
 use crate::machine::voters::Voters;
 use etcd_base::types::hex::hex;
 use etcd_base::types::url::Url;
@@ -104,7 +104,7 @@ fn find_voters(
     config: Option<&Config>,
     args: &Args,
 ) -> Result<Option<Voters>, CommandError> {
-    let endpoints = args.list(&ENDPOINTS);
+    let endpoints = args.list(&MEMBER_ENDPOINTS);
     if endpoints.is_empty() {
         return config.map_or(Ok(None), Voters::around);
     }

@@ -7,9 +7,10 @@ use std::path::Path;
 use crate::cert::context::{self, Context};
 use crate::cert::revocation::{PROXY_ADVICE, merge_revocations, show, show_left};
 use crate::commands::args::Args;
+use crate::commands::flags::{CONFIG_FILE, MEMBER_ENDPOINTS};
 use crate::commands::handler::{command, perform};
 use crate::error::CommandError;
-use crate::machine::local_member::{self, CONFIG_FILE, ENDPOINTS};
+use crate::machine::local_member;
 use crate::report::Report;
 use etcd_base::types::certificate::Scope;
 use etcd_base::types::hex::hex;
@@ -38,7 +39,7 @@ the holder is this machine's `admin`.
 
 You must accept the loss to revoke this machine's `admin` or that name, a certificate that the
 quorum needs, or any peer certificate if no member responds.",
-    flags: &[CONFIG_FILE.spec, ENDPOINTS.spec, DRY_RUN.spec, YES.spec, ACCEPT_LOSS.spec],
+    flags: &[CONFIG_FILE.spec, MEMBER_ENDPOINTS.spec, DRY_RUN.spec, YES.spec, ACCEPT_LOSS.spec],
     example: "cert revoke backup
 cert revoke 59165c9df9e88ebbfc37f119df1acf27",
     run: Some(|_, parsed, env| perform(run, parsed, env)),
@@ -50,7 +51,7 @@ pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         let hint = "specify the certificate: etcd cert revoke SERIAL|NAME|FILE";
         return Err(CommandError::Usage(hint.to_owned()));
     };
-    let machine = local_member::machine(args, context)?;
+    let machine = local_member::machine(&args.location()?, context)?;
     let layout = machine.layout.clone();
     context::refuse_removed(&layout)?;
     let open = || Pki::open(layout.clone(), context.now);
