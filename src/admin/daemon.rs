@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use super::commands::cert::{self, explain};
 use super::commands::handler::warn_of_variables;
 use super::commands::{config, init, join, leave, prepare, rejoin, setup_unit, token_input};
-use super::{machine, preflight};
+use super::preflight;
 use etcd_base::args::Dialect;
 use etcd_base::types::version::Level;
 use etcd_command::completion::{Shell, script};
@@ -38,7 +38,7 @@ static COMMANDS: &[&Command] = &[
     &Command { path: "leave", ..leave::COMMAND },
     &rejoin::COMMAND,
     #[cfg(feature = "tools")]
-    &machine::recovery::COMMAND,
+    &super::commands::recover::COMMAND,
     &prepare::COMMAND,
     &cert::GROUP,
     &init::COMMAND,

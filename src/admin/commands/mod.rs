@@ -11,6 +11,8 @@ pub(crate) mod join;
 mod join_client;
 pub(crate) mod leave;
 pub(crate) mod prepare;
+#[cfg(feature = "tools")]
+pub(crate) mod recover;
 pub(crate) mod rejoin;
 pub(crate) mod setup_unit;
 pub(crate) mod token_input;

@@ -1,9 +1,8 @@
 //! Reads the public trust and the policy that a backup or an archive carries beside its data.
 
-use super::TIMELINE;
-use super::sources::{Data, Source, run_etcdctl};
+use super::request::Source;
+use super::sources::{Data, run_etcdctl};
 use crate::cert::context::Context;
-use crate::commands::args::Args;
 use etcd_config::Policy;
 use etcd_pki::certs::{PublicTrust, RevocationList};
 use etcd_snapshot::Attachments;
@@ -18,19 +17,18 @@ pub(super) struct Carried {
 
 impl Carried {
     /// Of an archive this takes the newest, so that going back in time lifts no revocation. If that
-    /// `is_of_other_cluster`, it takes that of `--timeline`. Damage here is a loss that the
+    /// `is_of_other_cluster`, it takes that of the chosen timeline. Damage here is a loss that the
     /// operator may accept, so it gives no trust, and a policy and CRLs of which nothing is known.
     pub(super) fn read(
         source: &Source,
         data: &Data,
         is_of_other_cluster: impl Fn(&PublicTrust) -> bool,
-        args: &Args,
         context: &Context,
     ) -> Self {
-        let read = if let Source::Archive(archive, _) = source {
+        let read = if let Source::Archive(archive, moment) = source {
             let newest = Self::of_archive(archive, None, data, context);
             let fits = |it: &Self| !it.trust.roots.is_empty() && !is_of_other_cluster(&it.trust);
-            match args.get(&TIMELINE) {
+            match &moment.timeline {
                 Some(name) if !newest.as_ref().is_ok_and(fits) => {
                     Self::of_archive(archive, Some(name), data, context)
                 }

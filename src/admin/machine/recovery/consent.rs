@@ -2,19 +2,12 @@
 
 use std::io::{IsTerminal, stdin};
 
-use super::FORCE;
-use super::steps::Recovery;
-use crate::commands::args::Args;
+use super::Recovery;
+use super::request::Request;
 use crate::error::CommandError;
-use etcd_command::guard::{Consent, Decision, GuardError, Harm, Plan, prompt};
+use etcd_command::guard::{Decision, GuardError, Harm, Plan, prompt};
 use etcd_installation::Advice;
 use etcd_lifecycle::{Objection, RecoveryFacts, RecoveryPlan};
-
-/// What the command line accepts. `--force` accepts every loss, but confirms nothing.
-pub(super) fn given(args: &Args) -> Result<Consent, CommandError> {
-    let consent = args.consent()?;
-    Ok(if args.on(&FORCE) { Consent { accepted: Harm::ALL.to_vec(), ..consent } } else { consent })
-}
 
 /// The objections to a recovery as losses. Fails for one that no consent overrules.
 pub(super) fn losses(
@@ -66,15 +59,15 @@ pub(super) fn losses(
 pub(super) fn obtain(
     recovery: &RecoveryPlan,
     plan: &Plan,
-    args: &Args,
+    request: &Request,
 ) -> Result<Option<Vec<Harm>>, CommandError> {
-    let consent = given(args)?;
+    let consent = request.full_consent();
     if plan.decide(&consent)? == Decision::DryRun {
         return Ok(None);
     }
     // Every recovery gives up the members that it does not reach, so each needs a confirmation.
     let was_typed = !plan.harms.is_empty() && consent.accepted.is_empty();
-    if !(recovery.is_done || consent.yes || was_typed || !args.consent()?.accepted.is_empty()) {
+    if !(recovery.is_done || consent.yes || was_typed || !request.consent.accepted.is_empty()) {
         confirm()?;
     }
     Ok(Some(plan.harms.iter().map(|(harm, _)| *harm).chain(consent.accepted).collect()))

@@ -5,7 +5,7 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::{io, iter};
 
-use super::sources::Source;
+use super::request::Source;
 use crate::error::CommandError;
 use etcd_config::Config;
 use etcd_storage::datadir::StoppedMember;

@@ -1,7 +1,6 @@
 //! The settings and the master key of the member that is recovered.
 
-use super::{ENCRYPTION_KEY, KEY_FILE, OLD_KEYS};
-use crate::commands::args::Args;
+use super::request::KeySources;
 use crate::error::CommandError;
 use crate::machine::Machine;
 use etcd_config::{Config, KeySource};
@@ -42,32 +41,29 @@ pub(super) fn usable_config(machine: &Machine) -> Result<Config, CommandError> {
     Ok(config)
 }
 
-/// Applies the master keys of the command line. Returns whether one stands in for a credential.
+/// Applies the master keys of the request. Returns whether one stands in for a credential.
 pub(super) fn take_master_key(
     config: &mut Config,
     machine: &Machine,
-    args: &Args,
+    keys: &KeySources,
 ) -> Result<bool, CommandError> {
-    let given = match args.get(&KEY_FILE) {
-        Some(file) => Some(KeySource::File(file.into())),
-        None => KeySource::parse_current(args.get(&ENCRYPTION_KEY).unwrap_or_default())
-            .map_err(CommandError::Usage)?,
-    };
+    let given = keys.file.clone().or_else(|| keys.current.clone());
     let is_credential = |key: &KeySource| matches!(key, KeySource::Credential(_));
     let encryption = &mut config.encryption;
     encryption.old_keys.retain(|key| !is_credential(key));
-    encryption
-        .old_keys
-        .extend(KeySource::parse_old(&args.list(&OLD_KEYS)).map_err(CommandError::Usage)?);
+    encryption.old_keys.extend(keys.old.iter().cloned());
     let stands_in = encryption.key.as_ref().is_some_and(is_credential);
     // Without a unit, --encryption-key is one of the flags with which the member is started.
-    if stands_in || (!machine.is_service && args.is_given(&ENCRYPTION_KEY)) {
+    if stands_in || (!machine.is_service && keys.current.is_some()) {
         encryption.key = given.or(encryption.key.take());
     } else if given != encryption.key {
-        args.warn_of(
-            &[*ENCRYPTION_KEY, *KEY_FILE],
-            "unless the member gets its encryption key as a systemd credential",
-        );
+        let flags = [("encryption-key", &keys.current), ("master-key-file", &keys.file)];
+        for (name, _) in flags.iter().filter(|(_, key)| key.is_some()) {
+            eprintln!(
+                "warning: --{name} has no effect unless the member gets its encryption key as a \
+                 systemd credential"
+            );
+        }
     }
     if let Some(KeySource::Credential(name)) = &encryption.key {
         return Err(CommandError::Usage(format!(

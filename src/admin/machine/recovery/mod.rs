@@ -1,145 +1,60 @@
-//! `etcd recover`: makes this machine the cluster. `lifecycle::plan_recovery` has its rules.
+//! Makes this machine the cluster. `lifecycle::plan_recovery` has its rules.
 
 mod carried;
 mod consent;
 mod disk_space;
+mod examine;
 mod member_settings;
 mod new_address;
 mod new_machine;
 mod preview;
+mod replace;
+pub(crate) mod request;
 mod sources;
-mod steps;
+mod start;
 mod trust;
-
-use std::time::Duration;
 
 use rustix::fs::Mode;
 use rustix::process::umask;
 
 use super::Machine;
 use crate::cert::context::Context;
-use crate::commands::args::Args;
-use crate::commands::cert::recover::{ISSUER, TRUST};
-use crate::commands::flags::{ADDRESS, CONFIG_FILE};
-use crate::commands::handler::{command, perform_as};
 use crate::error::CommandError;
 use crate::report::Report;
-use etcd_base::args::flags;
-use etcd_command::Command;
-use etcd_command::guard::{ACCEPT_LOSS, DRY_RUN, YES};
-use etcd_installation::CertTask;
-use sources::Source;
-use steps::Recovery;
+use disk_space::DiskSpace;
+use etcd_cluster::startup;
+use etcd_command::guard::Harm;
+use etcd_config::Config;
+use etcd_net::transport::Credentials;
+use etcd_snapshot::SnapshotError;
+use etcd_storage::StorageError;
+use etcd_storage::datadir::{RecoveryDir, StoreFiles};
+use etcd_storage::encryption::MasterKeys;
+use member_settings::{take_master_key, usable_config};
+use new_address::NewAddress;
+use new_machine::NewMachine;
+use request::{Request, Source};
+use sources::{Data, SourceReader};
+use trust::TrustPlan;
 
-flags! { FLAGS + [ADDRESS, TRUST, ISSUER, CONFIG_FILE, DRY_RUN, YES, ACCEPT_LOSS];
-    ROOT_KEY: String = "root-key",
-        "The saved root.key. Use this flag on a new machine after all members were lost.",
-        placeholder("FILE");
-    ARCHIVE: String = "archive", "Recover from this archive: a directory, or s3://BUCKET/PREFIX.", placeholder("ARCHIVE");
-    TO_TIME: String = "to-time",
-        "Point in time to restore from the archive: '2026-12-26 14:05', RFC 3339 or '10m ago'.",
-        placeholder("TIME");
-    TO_REVISION: String = "to-revision", "Revision to restore from the archive.", placeholder("N");
-    TIMELINE: String = "timeline",
-        "Timeline (one cluster's history) to restore, if `etcdctl archive list` shows several.",
-        placeholder("NAME");
-    IDENTITY: Vec<String> = "identity", "Files with the age private keys of a backup that was made with --encrypt-to.", placeholder("FILE,…");
-    ENCRYPTION_KEY: String = "encryption-key",
-        "Master key file. Needed with --root-key, or if the service gets the key as a systemd \
-         credential.", placeholder("FILE");
-    OLD_KEYS: Vec<String> = "encryption-old-keys",
-        "Master keys that only open the backup, such as that of the member that saved it.",
-        placeholder("FILE,…");
-    KEY_FILE: String = "master-key-file", "An older name for --encryption-key.", placeholder("FILE");
-    BUMP: String = "bump-revision",
-        "Amount to add to the highest known revision, so that revisions never go back.",
-        placeholder("1000000000");
-    FORCE: bool = "force",
-        "Accept every loss that the plan lists. You must still confirm, at the prompt or by \
-         --yes.";
-    TIMEOUT: String = "timeout",
-        "How long to wait for the member to serve clients.", placeholder("5m");
-}
+pub(crate) use new_address::has_lost_address;
 
-pub(crate) static COMMAND: Command = Command {
-    description: "\
-Makes this machine the only member of its cluster, and starts etcd.service. Run it on one machine, and
-then `etcd rejoin` on each of the others. The data comes from this machine's store, from BACKUP (a
-snapshot file, or a copy of a data directory), or from --archive.
-Without etcd.service, stop the member, and pass its --config-file or all of its flags.
-
-If the machine has a new address, the member's settings and certificates get that address, or --address.
-
-If all machines are lost, run the command on a new machine with --root-key, --name and --address.
-The command then also restores the CAs, revocations, shared server names and cluster settings from
-the backup, and creates this machine's certificates and settings. Clients keep their certificates.
-
-The command first shows the data source and what will be discarded, and needs a confirmation or
---yes. If the cluster still has a quorum, or a reachable member has newer data, you must also
-accept that loss. The former store is set aside, and an interrupted run can be repeated. The
-revision moves ahead, so that watchers and caches resynchronize. Former members stop as soon as
-they contact the recovered member, so never rehearse on a member or a standby.",
-    example: "recover
-recover /root/backup.db
-recover backup.db --root-key root.key --name db1 --address 10.0.0.5
-recover --archive /var/lib/etcd-archive --to-time '10m ago'
-recover --config-file etcd.conf.yml --dry-run",
-    flags: FLAGS,
-    takes_server_flags: true,
-    run: Some(|_, parsed, env| perform_as("etcd recover", run, parsed, env)),
-    ..command("recover", "[BACKUP] [flags]", "Recovers a cluster on this machine, from local data or a backup")
-};
-
-const DEFAULT_BUMP: i64 = 1_000_000_000;
-const MAX_BUMP: i64 = 1_000_000_000_000_000;
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
-
-fn machine(source: &Source, args: &Args, context: &Context) -> Result<Machine, CommandError> {
-    if args.is_given(&ROOT_KEY) {
-        args.restore_package_directories()?;
-    }
-    let layout = args.readable_layout()?;
-    let file = args.get(&CONFIG_FILE);
-    if args.is_given(&ROOT_KEY) {
-        if matches!(source, Source::Store) {
-            return Err(CommandError::Usage(format!(
-                "--root-key needs a backup or --archive; on a surviving member, run `{}`",
-                CertTask::RecoverCas.command(layout.dir())
-            )));
-        }
-        return Machine::find(layout, file, context);
-    }
-    let machine = Machine::to_repair(layout, file, &args.server_flags(), context)?;
-    let has_moved = machine.config().is_ok_and(|config| new_address::lost_url(&config).is_some());
-    let mut of_new_machine = [*ADDRESS].into_iter().filter(|_| !has_moved).chain([*TRUST, *ISSUER]);
-    if let Some(flag) = of_new_machine.find(|flag| args.is_given(flag)) {
-        return Err(CommandError::Usage(format!(
-            "--{} sets up a new machine, which needs --root-key with the saved root.key",
-            flag.name
-        )));
-    }
-    Ok(machine)
-}
-
-fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
-    let source = Source::of(args)?;
-    let bump = args.get(&BUMP).map_or(Some(DEFAULT_BUMP), |text| text.parse().ok());
-    let bump = bump.filter(|bump| (1..=MAX_BUMP).contains(bump));
-    let bump =
-        bump.ok_or_else(|| CommandError::Usage(format!("--bump-revision is 1 to {MAX_BUMP}")))?;
-    let timeout = args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
-    let machine = machine(&source, args, context)?;
-    if let Some(config) = machine.config().ok().filter(|_| !args.on(&FORCE)) {
+pub(crate) fn run(
+    machine: Machine,
+    request: Request,
+    context: &Context,
+) -> Result<Report, CommandError> {
+    if let Some(config) = machine.config().ok().filter(|_| !request.force) {
         super::clone::refuse(&machine, &config)?;
     }
     let _inherited = umask(Mode::from_raw_mode(0o077));
 
-    let mut recovery = Recovery::prepare(machine, source, args, context)?;
+    let mut recovery = Recovery::prepare(machine, request, context)?;
     let (facts, plan) = recovery.examine()?;
     let mut report = Report::default();
-    preview::show(&recovery, &facts, &plan, bump, args, &mut report);
+    preview::show(&recovery, &facts, &plan, &mut report);
     let mut losses = consent::losses(&recovery, &facts, &plan)?;
-    let accepted = consent::obtain(&plan, &losses, args)?;
+    let accepted = consent::obtain(&plan, &losses, &recovery.request)?;
     if accepted.is_none() {
         report.say(format!("{}\nNothing was changed.", losses.text()).trim_start());
         report.set("changed", false.into());
@@ -148,8 +63,8 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     report.set("plan", losses.json());
     let Some(accepted) = accepted else { return Ok(report) };
     recovery.take_new_address(context, &mut report)?;
-    let plan = recovery.replace_store(plan, bump, &accepted, context, &mut report)?;
-    recovery.start(&plan, timeout, &mut report)?;
+    let plan = recovery.replace_store(plan, &accepted, context, &mut report)?;
+    recovery.start(&plan, &mut report)?;
     if plan.is_done && facts.backup.is_some() && facts.is_written_since_recovery() {
         report.code = 1;
         report.warn(
@@ -159,4 +74,106 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         );
     }
     Ok(report)
+}
+
+struct Recovery {
+    request: Request,
+    machine: Machine,
+    config: Config,
+    credentials: Option<Credentials>,
+    keys: MasterKeys,
+    backup: Option<Data>,
+    trust: TrustPlan,
+    /// The backup's encryption or revocations, if a machine that keeps its settings would lose them.
+    lost_protections: Vec<(Harm, String)>,
+    new_address: Option<NewAddress>,
+    /// Whether the former members know this one only at other peer URLs.
+    has_moved: bool,
+    /// This machine's store, or why it was not read. Neither is known while its member runs.
+    stored: Option<Data>,
+    read_error: Option<SnapshotError>,
+    space: DiskSpace,
+    dir: RecoveryDir,
+}
+
+fn failed(error: &impl ToString) -> CommandError {
+    CommandError::Failed(error.to_string())
+}
+
+impl Recovery {
+    /// Reads and verifies the backup, while the member keeps running.
+    fn prepare(
+        machine: Machine,
+        request: Request,
+        context: &Context,
+    ) -> Result<Self, CommandError> {
+        let new = NewMachine::plan(&machine, &request)?;
+        let mut config = match &new {
+            Some(new) => new.config.clone(),
+            None => usable_config(&machine)?,
+        };
+        let new_address = match &new {
+            Some(_) => None,
+            None => NewAddress::plan(&machine, &config, &request, context)?,
+        };
+        if let Some(new) = &new_address {
+            config = new.config.clone();
+        }
+        let is_key_unchecked = take_master_key(&mut config, &machine, &request.master_keys)?;
+        let space = DiskSpace::measure(&config, &request.source);
+        let credentials = match startup::peer_credentials(&config) {
+            // Without a certificate, a member that still runs counts as one that refuses the call.
+            Err(_) if new.is_some() => None,
+            opened => opened?,
+        };
+        let keys = etcd_key_sources::load(&config.encryption).map_err(|error| failed(&error))?;
+        let claim =
+            if request.consent.dry_run { RecoveryDir::for_dry_run } else { RecoveryDir::claim };
+        let dir = match claim(&config.member.data_dir, config.member.wal_dir.as_deref()) {
+            Err(StorageError::Locked { .. }) => {
+                return Err(failed(&"another `etcd recover` is running on this machine"));
+            }
+            claimed => claimed.map_err(|error| space.explain(&error))?,
+        };
+        // With another master key, the member could not open the new store either.
+        let (root, wal_dir) = dir.store();
+        if let Ok(files) = StoreFiles::read(&root, wal_dir)
+            && is_key_unchecked
+        {
+            files.cipher(&keys)?;
+        }
+        let reader = SourceReader { config: &config, keys: &keys, dir: &dir, space: &space };
+        let backup = reader.backup(&request.source, &request.identities, context)?;
+        let (trust, lost_protections) = match (&backup, new) {
+            (None, _) => (TrustPlan::Keep, Vec::new()),
+            (Some(data), None) => TrustPlan::of_member(&machine, &config, &request, data, context)?,
+            (Some(data), Some(new)) => {
+                (TrustPlan::of_new_machine(new, &machine, &request, data, context)?, Vec::new())
+            }
+        };
+        Ok(Self {
+            request,
+            machine,
+            config,
+            credentials,
+            keys,
+            backup,
+            trust,
+            lost_protections,
+            has_moved: new_address.is_some(),
+            new_address,
+            stored: None,
+            read_error: None,
+            space,
+            dir,
+        })
+    }
+
+    /// What a repeated run has in common with this one. A file may have been replaced meanwhile.
+    fn fingerprint(&self) -> String {
+        let file =
+            self.backup.as_ref().filter(|_| matches!(self.request.source, Source::Backup(_)));
+        let position = file.map(|data| data.position).unwrap_or_default();
+        format!("{} {} {}", position.index, position.revision, self.request.source.describe())
+    }
 }

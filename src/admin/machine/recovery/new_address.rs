@@ -1,7 +1,7 @@
 //! The settings and certificates of a member whose machine has got another address.
 
+use super::request::Request;
 use crate::cert::context::Context;
-use crate::commands::args::Args;
 use crate::error::CommandError;
 use crate::machine::Machine;
 use crate::machine::member::certificates::{LocalRenewal, Renewed, hosts_of};
@@ -9,7 +9,6 @@ use crate::machine::member::source_address;
 use crate::machine::settings::{Settings, is_foreign};
 use crate::report::Report;
 use etcd_base::types::url::Url;
-use etcd_command::guard::DRY_RUN;
 use etcd_config::Config;
 
 pub(super) struct NewAddress {
@@ -20,8 +19,12 @@ pub(super) struct NewAddress {
 }
 
 /// A peer URL at which the member cannot listen any more.
-pub(super) fn lost_url(config: &Config) -> Option<&Url> {
+fn lost_url(config: &Config) -> Option<&Url> {
     config.member.listen_peer_urls.iter().find(|url| is_foreign(url))
+}
+
+pub(crate) fn has_lost_address(machine: &Machine) -> bool {
+    machine.config().is_ok_and(|config| lost_url(&config).is_some())
 }
 
 impl NewAddress {
@@ -29,7 +32,7 @@ impl NewAddress {
     pub(super) fn plan(
         machine: &Machine,
         present: &Config,
-        args: &Args,
+        request: &Request,
         context: &Context,
     ) -> Result<Option<Self>, CommandError> {
         let Some(url) = lost_url(present) else { return Ok(None) };
@@ -42,8 +45,7 @@ impl NewAddress {
         if machine.is_foreign || !settings.is_secure() {
             return Err(lost("first put the machine's current address into the member's settings"));
         }
-        let given = args.address()?.map(str::to_owned);
-        let host = given.or_else(|| source_address(None, present, machine));
+        let host = request.address.clone().or_else(|| source_address(None, present, machine));
         let host = host.ok_or_else(|| lost("specify its current address with --address"))?;
         settings.move_to(present, &host);
         settings.list_self(present);
@@ -51,7 +53,7 @@ impl NewAddress {
         let config = machine.config_with(settings.flags())?;
         let new = Self { host, settings, present: present.clone(), config };
         // Dry runs find the machine with the newest data, which may be one without the CA keys.
-        if !args.on(&DRY_RUN) {
+        if !request.consent.dry_run {
             new.renew(machine, context, true, &mut Report::default())?;
         }
         Ok(Some(new))

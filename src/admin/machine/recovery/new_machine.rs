@@ -1,24 +1,23 @@
 //! The settings and certificates that `--root-key` gives a machine which was never a member.
 
-use super::{ENCRYPTION_KEY, ROOT_KEY};
-use crate::cert::context::{self, Context};
+use super::request::Request;
+use crate::cert::context::Context;
 use crate::cert::machine_set::{self, Options};
 use crate::cert::recovery::has_other_members;
-use crate::commands::args::Args;
-use crate::commands::cert::recover::ISSUER;
 use crate::error::CommandError;
 use crate::machine::settings::{Settings, is_foreign};
 use crate::machine::{Machine, master_key};
 use crate::report::Report;
 use etcd_base::types::url::Url;
-use etcd_config::{Config, KeySource, awaited_recovery_file};
+use etcd_config::{Config, awaited_recovery_file};
 use etcd_installation::CertTask;
 use etcd_pki::certs::{Key, Pki, Step, certificates_in};
-use etcd_pki::issuer::PORT;
 
 pub(super) struct NewMachine {
     settings: Settings,
     pub(super) config: Config,
+    /// The file with the root key.
+    pub(super) root_key: String,
     /// Where a member runs that was started too early.
     pub(super) present_peer_urls: Vec<Url>,
     /// The value of `--encryption-key`, if it is to become a setting.
@@ -26,18 +25,17 @@ pub(super) struct NewMachine {
     options: Options,
 }
 
-pub(super) fn root_key(args: &Args) -> Result<Key, CommandError> {
-    let empty =
-        || CommandError::Usage("--root-key is empty: specify the saved root.key".to_owned());
-    let path = args.get(&ROOT_KEY).ok_or_else(empty)?;
+pub(super) fn read_root_key(path: &str) -> Result<Key, CommandError> {
     let key = Key::read(path.as_ref())?;
     key.ok_or_else(|| CommandError::Failed(format!("{path}: there is no such file")))
 }
 
 impl NewMachine {
-    /// `None` if the machine already issues below this root, as after a recovery that has finished.
-    pub(super) fn plan(machine: &Machine, args: &Args) -> Result<Option<Self>, CommandError> {
-        let key = root_key(args)?;
+    /// `None` without a root key, and if the machine already issues below that root, as after a
+    /// recovery that has finished.
+    pub(super) fn plan(machine: &Machine, request: &Request) -> Result<Option<Self>, CommandError> {
+        let Some(root_key) = request.root_key.clone() else { return Ok(None) };
+        let key = read_root_key(&root_key)?;
         let layout = &machine.layout;
         let roots = certificates_in(&layout.original_root());
         let issues = layout.has_ca() && roots.iter().any(|root| root.public_key == key.public());
@@ -53,9 +51,9 @@ impl NewMachine {
                 CertTask::RecoverCas.command(layout.dir())
             )));
         }
-        let flags = etcd_config::split_server_flags(&args.rest).0;
+        let flags = &request.settings;
         let given = machine.config_with(flags.clone())?;
-        let settings = machine.first_settings(&given, &args.rest, args.address()?)?;
+        let settings = machine.first_settings(&given, flags, request.address.as_deref())?;
         let mut names = flags
             .iter()
             .filter(|word| word.starts_with('-'))
@@ -71,17 +69,15 @@ impl NewMachine {
         config.member.member_file.get_or_insert_with(|| layout.member_file());
         check(&config, machine)?;
         machine.edits(&settings, "init", false)?;
-        let source = KeySource::parse_current(args.get(&ENCRYPTION_KEY).unwrap_or_default());
         let source =
-            source.map_err(CommandError::Usage)?.filter(|_| config.encryption.key.is_none());
+            request.master_keys.current.clone().filter(|_| config.encryption.key.is_none());
         let master_key = source.as_ref().map(|it| master_key::usable(it, machine)).transpose()?;
         config.encryption.key = config.encryption.key.take().or(source);
-        let issuers = context::issuers(args.list(&ISSUER), format!("https://127.0.0.1:{PORT}"))?;
-        let options = Options { issuers, ..Options::default() };
+        let options = Options { issuers: request.issuers.clone(), ..Options::default() };
         let present =
             if layout.member_file().exists() { machine.config()? } else { config.clone() };
         let present_peer_urls = present.member.initial_advertise_peer_urls;
-        Ok(Some(Self { settings, config, present_peer_urls, master_key, options }))
+        Ok(Some(Self { settings, config, root_key, present_peer_urls, master_key, options }))
     }
 
     /// Does what `etcd init` does below CAs that exist, and reads the machine again.

@@ -2,13 +2,12 @@
 
 use serde_json::json;
 
+use super::Recovery;
 use super::sources::Date;
-use super::steps::Recovery;
 use crate::cert::context::{short_duration, timestamp};
-use crate::commands::args::Args;
 use crate::report::Report;
 use etcd_base::types::clock::unix_time;
-use etcd_command::go_flags::OUTPUT;
+use etcd_command::go_flags::Output;
 use etcd_lifecycle::{ListedMember, Position, RecoveryFacts, RecoveryPlan, Standing};
 
 const STANDBY_WARNING: &str = "This machine is a standby (a non-voting copy for disaster \
@@ -20,11 +19,9 @@ pub(super) fn show(
     recovery: &Recovery,
     facts: &RecoveryFacts,
     plan: &RecoveryPlan,
-    bump: i64,
-    args: &Args,
     report: &mut Report,
 ) {
-    let source = recovery.source.describe();
+    let source = recovery.request.source.describe();
     let position = facts.backup.or(facts.own_position());
     let date = recovery.date();
     let name = &facts.start.flags.name;
@@ -41,7 +38,7 @@ pub(super) fn show(
             lines.push(format!("Keys:     {keys}; authentication is {state}"));
         }
         lines.push(format!("Age:      {}", age(date)));
-        let revision = plan.highest.revision.saturating_add(bump);
+        let revision = plan.highest.revision.saturating_add(recovery.request.bump);
         lines.push(format!(
             "Result:   {name} becomes the only member, starting at revision {revision} or later"
         ));
@@ -67,7 +64,7 @@ pub(super) fn show(
         }
     }
     // The report is printed only at the end, and JSON has standard output to itself.
-    if args.get(&OUTPUT) == Some("json") {
+    if recovery.request.output == Output::Json {
         eprintln!("{}", lines.join("\n"));
     } else {
         println!("{}\n", lines.join("\n"));
@@ -93,7 +90,7 @@ pub(super) fn changes(
     let name = &facts.start.flags.name;
     let mut changes = vec![format!(
         "make {name} the only member, using the data from {}",
-        recovery.source.describe()
+        recovery.request.source.describe()
     )];
     changes.extend(recovery.trust.plan(&recovery.machine).changes);
     changes.extend(losses(recovery, facts, plan).iter().map(|loss| format!("give up {loss}")));

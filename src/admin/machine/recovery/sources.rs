@@ -11,9 +11,8 @@ use time::macros::format_description;
 use time::{OffsetDateTime, PrimitiveDateTime};
 
 use super::disk_space::DiskSpace;
-use super::{ARCHIVE, IDENTITY, TIMELINE, TO_REVISION, TO_TIME};
-use crate::cert::context::{self, Context};
-use crate::commands::args::Args;
+use super::request::Source;
+use crate::cert::context::Context;
 use crate::error::CommandError;
 use etcd_base::files::{Account, Resolved, can_read_all, unpinned};
 use etcd_config::{Config, Encryption};
@@ -27,14 +26,6 @@ use etcd_snapshot::{SnapshotError, snapshot_file};
 use etcd_storage::datadir::{RecoveryDir, StoppedMember, segments};
 use etcd_storage::encryption::MasterKeys;
 use etcd_storage::{StorageError, contact_mark};
-
-pub(super) enum Source {
-    Store,
-    /// A snapshot file or a data directory.
-    Backup(PathBuf),
-    /// An archive, and the flags that choose its moment.
-    Archive(String, Vec<String>),
-}
 
 /// A source that was read.
 pub(super) struct Data {
@@ -58,46 +49,6 @@ pub(super) enum Date {
     Written(i64),
 }
 
-impl Source {
-    pub(super) fn of(args: &Args) -> Result<Self, CommandError> {
-        let usage = |text: String| Err(CommandError::Usage(text));
-        // An unset shell variable must not choose another source or moment.
-        let flags = [&ARCHIVE, &TO_TIME, &TO_REVISION, &TIMELINE];
-        if let Some(flag) =
-            flags.iter().find(|flag| args.is_given(flag) && args.get(flag).is_none())
-        {
-            return usage(format!("--{} is empty: specify a value, or omit the flag", flag.name));
-        }
-        let moment = flags
-            .iter()
-            .skip(1)
-            .filter_map(|flag| Some(format!("--{}={}", flag.name, args.get(flag)?)));
-        let moment: Vec<String> = moment.collect();
-        match (args.arguments().as_slice(), args.get(&ARCHIVE), moment.first()) {
-            ([], Some(archive), _) => Ok(Self::Archive(archive.to_owned(), moment)),
-            (_, None, Some(flag)) => usage(format!("{flag} needs --archive")),
-            ([], None, None) if args.is_given(&IDENTITY) => {
-                usage("--identity needs a backup or --archive".to_owned())
-            }
-            ([], None, None) => Ok(Self::Store),
-            ([path], None, None) => Ok(Self::Backup(context::absolute(path)?)),
-            _ => usage("specify one source: a backup, or --archive".to_owned()),
-        }
-    }
-
-    /// The same text for every run with this source.
-    pub(super) fn describe(&self) -> String {
-        match self {
-            Self::Store => "this machine's store".to_owned(),
-            Self::Backup(path) => path.display().to_string(),
-            Self::Archive(archive, moment) if moment.is_empty() => format!("the archive {archive}"),
-            Self::Archive(archive, moment) => {
-                format!("the archive {archive} ({})", moment.join(" "))
-            }
-        }
-    }
-}
-
 /// What reading takes.
 pub(super) struct SourceReader<'a> {
     pub(super) config: &'a Config,
@@ -111,14 +62,13 @@ impl SourceReader<'_> {
     pub(super) fn backup(
         &self,
         source: &Source,
-        args: &Args,
+        identities: &[String],
         context: &Context,
     ) -> Result<Option<Data>, CommandError> {
-        let identities = args.list(&IDENTITY);
         Ok(Some(match source {
             Source::Store => return Ok(None),
             Source::Archive(archive, moment) => {
-                self.archive(archive, moment, &identities, context)?
+                self.archive(archive, &moment.flags(), identities, context)?
             }
             Source::Backup(path) if StoppedMember::locate(path).is_some() => {
                 // A store that was set aside has its WAL under the same name in `--wal-dir`.

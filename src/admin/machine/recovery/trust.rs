@@ -4,14 +4,13 @@ use std::collections::HashSet;
 
 use serde_json::{Value, json};
 
-use super::ROOT_KEY;
 use super::carried::Carried;
-use super::new_machine::{NewMachine, root_key};
-use super::sources::{Data, Source};
+use super::new_machine::{NewMachine, read_root_key};
+use super::request::Request;
+use super::sources::Data;
 use crate::cert::context::{self, Context};
 use crate::cert::copied_ca;
 use crate::cert::recovery::{read_trusted, set_certificates_aside};
-use crate::commands::args::Args;
 use crate::error::CommandError;
 use crate::machine::awaited_recovery::await_recovery;
 use crate::machine::policy::Adoption;
@@ -110,19 +109,19 @@ impl TrustPlan {
     pub(super) fn of_member(
         machine: &Machine,
         config: &Config,
-        source: &Source,
+        request: &Request,
         data: &Data,
-        args: &Args,
         context: &Context,
     ) -> Result<(Self, Vec<(Harm, String)>), CommandError> {
         copied_ca::refuse(&machine.layout)?;
         let roots = certificates_in(&machine.layout.original_root());
         let root = roots.first().filter(|_| machine.layout.has_ca() && !machine.is_foreign);
-        let saved = read_trusted(&args.list(&super::TRUST))?;
+        let saved = read_trusted(&request.trusted)?;
         let vouch = |trust: &PublicTrust| root.map(|root| Vouched::by(root, trust, &saved));
         let is_other =
             |trust: &PublicTrust| vouch(trust).is_some_and(|it| it.fit == RootFit::Unrelated);
-        let Carried { trust, policy, lists } = Carried::read(source, data, is_other, args, context);
+        let Carried { trust, policy, lists } =
+            Carried::read(&request.source, data, is_other, context);
         let mut losses = Plan::default();
         if let Some(policy) = &policy {
             warn_of_missing_audit_log(policy, config);
@@ -136,7 +135,7 @@ impl TrustPlan {
             losses.harm(Harm::Access, loss_of_revocations(&machine.layout));
         }
         let missing = missing_lists(&lists.unwrap_or_default(), &client_cas, &machine.layout);
-        let has_key = args.is_given(&ROOT_KEY);
+        let has_key = request.root_key.is_some();
         let plan = match vouch(&trust) {
             Some(it) if it.fit == RootFit::Unrelated && has_key => {
                 return Err(CommandError::Failed(UNRELATED_KEY.to_owned()));
@@ -154,19 +153,18 @@ impl TrustPlan {
     pub(super) fn of_new_machine(
         new: NewMachine,
         machine: &Machine,
-        source: &Source,
+        request: &Request,
         data: &Data,
-        args: &Args,
         context: &Context,
     ) -> Result<Self, CommandError> {
-        let saved = read_trusted(&args.list(&super::TRUST))?;
+        let saved = read_trusted(&request.trusted)?;
         let vouch = |trust: &PublicTrust| {
-            let root = RootKey::new(root_key(args)?, &trust.roots, context.now)?;
+            let root = RootKey::new(read_root_key(&new.root_key)?, &trust.roots, context.now)?;
             Ok::<_, CommandError>((Vouched::by(&root.certificate, trust, &saved), root))
         };
         let is_other =
             |trust: &PublicTrust| vouch(trust).is_ok_and(|(it, _)| it.fit == RootFit::Unrelated);
-        let Carried { trust, policy, .. } = Carried::read(source, data, is_other, args, context);
+        let Carried { trust, policy, .. } = Carried::read(&request.source, data, is_other, context);
         let (vouched, root) = vouch(&trust)?;
         if vouched.fit == RootFit::Unrelated {
             return Err(CommandError::Failed(UNRELATED_KEY.to_owned()));
