@@ -75,7 +75,8 @@ pub enum Objection {
     Unrelated(String),
     #[error("the backup is empty: it was taken before any key was written to the cluster")]
     Empty,
-    #[error("a request to check a member was rejected ({0}), so that member may still be running")]
+    /// With the peer URL at which the request for a standing has failed.
+    #[error("a member of the cluster is running at {0}, unless another server has that address")]
     Refuses(String),
     #[error(
         "cannot check whether this machine has newer data, because its data directory was not \
@@ -274,7 +275,7 @@ fn against_source(facts: &RecoveryFacts) -> Vec<Objection> {
     let refusals =
         facts.survey.failures.iter().filter(|(url, it)| it.is_refusal && !facts.is_own(url));
     let mut objections: Vec<_> =
-        refusals.map(|(_, it)| Objection::Refuses(it.reason.clone())).collect();
+        refusals.map(|(url, _)| Objection::Refuses(url.to_string())).collect();
     let store = facts.start.contents.data();
     let own = facts.own_position();
     objections.extend(facts.backup.filter(|it| it.revision <= 1).map(|_| Objection::Empty));

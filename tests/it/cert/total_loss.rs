@@ -73,7 +73,10 @@ fn a_backup_of_a_member_without_ca_keys_brings_back_trust_names_and_policy() {
 
     let mut new = Machine::new("m1");
     let recover = recovery(&new, &backup, &root_key(&first));
-    assert_refused(&new.etcd(&recover), "that member may still be running");
+    let refused = new.etcd(&recover);
+    for member in [&first, &second] {
+        assert_refused(&refused, &format!("the cluster is running at {}", url(member.at.1)));
+    }
     first.power_off();
     second.power_off();
     assert_refused(&second.etcd(&recover), "belongs to a cluster that has other members");
@@ -102,6 +105,40 @@ fn a_backup_of_a_member_without_ca_keys_brings_back_trust_names_and_policy() {
     for machine in [&new, &second] {
         assert_says(&machine.etcd("cert names list").good(), &[SHARED_NAME]);
     }
+}
+
+#[test]
+fn a_drill_that_reaches_production_is_told_that_production_is_running() {
+    let production = Machine::first();
+    let backup = production.back_up();
+    let other_ca = CertDir::ready();
+    let peer_flags = |certs: &CertDir| {
+        let [certificate, key, ca] =
+            ["peer.crt", "peer.key", "peer-ca.crt"].map(|it| certs.path(it).display().to_string());
+        format!("--peer-cert-file={certificate} --peer-key-file={key} --peer-trusted-ca-file={ca}")
+    };
+    let drill = Machine::new("drill");
+    let own = format!("http://{}", drill.at.1);
+    let recover = format!(
+        "recover {backup} --yes --name=drill --data-dir=drill.etcd --listen-peer-urls={own} \
+         --initial-advertise-peer-urls={own}"
+    );
+    let running = format!("a member of the cluster is running at {}", url(production.at.1));
+    let named = format!("--initial-cluster=drill={own},m1={}", url(production.at.1));
+    for (flags, text) in [
+        (String::new(), running.as_str()),
+        (named, &running),
+        ("--peer-auto-tls".to_owned(), &running),
+        (peer_flags(&other_ca), &running),
+        (peer_flags(&production.certs), "a quorum still serves"),
+    ] {
+        let refused = drill.etcd(&format!("{recover} {flags}"));
+        assert_refused(&refused, text);
+        assert_refused(&refused, "production is running and within reach: rehearse in an isolated");
+        assert!(!refused.stderr.contains("TLS is not configured"), "{}", refused.stderr);
+        assert!(!drill.file("drill.etcd").exists(), "{flags}");
+    }
+    production.wait_for_value("k", "1");
 }
 
 #[test]

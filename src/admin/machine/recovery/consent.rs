@@ -9,6 +9,9 @@ use etcd_command::guard::{Decision, GuardError, Harm, Plan, prompt};
 use etcd_installation::Advice;
 use etcd_lifecycle::{Objection, RecoveryFacts, RecoveryPlan};
 
+const REHEARSAL: &str = "If this is a rehearsal, production is running and within reach: rehearse in \
+    an isolated network, as operate/standby.md in the manual describes.";
+
 /// The objections to a recovery as losses. Fails for one that no consent overrules.
 pub(super) fn losses(
     recovery: &Recovery,
@@ -32,6 +35,10 @@ pub(super) fn losses(
     }
     // Nobody depends on a service that was started too early and has taken no write.
     let is_unused = is_new_machine && revision == Some(1) && facts.others().next().is_none();
+    let own_id = of_store.identity.map(|own| own.member.0);
+    let is_listed = own_id.is_some_and(|id| facts.backup_members.contains(&id));
+    let is_outsider = !facts.backup_members.is_empty() && !is_listed;
+    let mut unasked = Vec::new();
     for objection in &of_store.objections {
         if is_unused && matches!(objection, Objection::Serves(_)) {
             continue;
@@ -42,17 +49,41 @@ pub(super) fn losses(
                 Advice::Rejoin.instruction(&recovery.machine.as_written())
             )));
         }
-        if is_new_machine && matches!(objection, Objection::Refuses(_)) {
-            let remedy = "The running server's cluster ID is unknown, because this new machine \
-                 has no certificate to connect with. If the server belongs to the cluster that \
-                 you are recovering, run the recovery there";
-            plan.harm(Harm::Data, format!("{objection}. {remedy}"));
-            continue;
+        match objection {
+            Objection::Refuses(url) => {
+                let why = why_unasked(url, recovery, facts);
+                unasked.push(format!("{objection}, but this machine cannot ask it ({why})"));
+            }
+            Objection::Serves(_) if is_outsider => {
+                plan.harm(Harm::Quorum, format!("{objection}. {REHEARSAL}"));
+            }
+            Objection::Serves(_) | Objection::Majority => {
+                plan.harm(Harm::Quorum, objection.to_string());
+            }
+            _ => plan.harm(Harm::Data, objection.to_string()),
         }
-        let stops_a_cluster = matches!(objection, Objection::Serves(_) | Objection::Majority);
-        plan.harm(if stops_a_cluster { Harm::Quorum } else { Harm::Data }, objection.to_string());
+    }
+    if !unasked.is_empty() {
+        unasked.sort();
+        let cause = format!(
+            "{}. {REHEARSAL} Otherwise run `etcdctl doctor` on a running member's machine, and \
+             recover there if the cluster needs it.",
+            unasked.join("; ")
+        );
+        plan.harm(Harm::Data, cause);
     }
     Ok(plan)
+}
+
+/// Why the server at the peer URL `url` has not told its standing.
+fn why_unasked<'a>(url: &str, recovery: &Recovery, facts: &'a RecoveryFacts) -> &'a str {
+    match facts.survey.failures.iter().find(|(failed, _)| failed.to_string() == url) {
+        Some((failed, _)) if failed.scheme.is_tls() && recovery.credentials.is_none() => {
+            "that takes a peer certificate of the cluster"
+        }
+        Some((_, failure)) => &failure.reason,
+        None => "the request has failed",
+    }
 }
 
 /// Returns the losses that the operator has accepted, or `None` for a dry run.

@@ -8,7 +8,7 @@ use crate::cert::context::{short_duration, timestamp};
 use crate::report::Report;
 use etcd_base::types::clock::unix_time;
 use etcd_command::go_flags::Output;
-use etcd_lifecycle::{ListedMember, Position, RecoveryFacts, RecoveryPlan, Standing};
+use etcd_lifecycle::{ListedMember, Objection, Position, RecoveryFacts, RecoveryPlan};
 
 const STANDBY_WARNING: &str = "This machine is a standby (a non-voting copy for disaster \
     recovery). Production stops if you continue: every member of the primary site shuts down as \
@@ -177,11 +177,12 @@ fn losses(recovery: &Recovery, facts: &RecoveryFacts, plan: &RecoveryPlan) -> Ve
         ));
     }
     for member in &plan.removed {
-        let runs = |it: &Standing| format!("runs {}", reach(it.position));
-        let state = facts
-            .others()
-            .find(|it| it.member == member.id)
-            .map_or("does not respond".to_owned(), runs);
+        let refuses = |url: &String| plan.objections.contains(&Objection::Refuses(url.clone()));
+        let state = match facts.others().find(|it| it.member == member.id) {
+            Some(standing) => format!("runs {}", reach(standing.position)),
+            None if member.peer_urls.iter().any(refuses) => "runs, but cannot be asked".to_owned(),
+            None => "does not respond".to_owned(),
+        };
         losses.push(format!(
             "the member {} ({}), which {state}",
             member.label(),
