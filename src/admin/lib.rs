@@ -1,8 +1,9 @@
 //! The commands of `etcd` that administer a machine and its certificates.
 //!
-//! [`daemon`] lists every command of `etcd`. [`cert`] works on a certificate directory, `machine`
-//! changes a machine's part in a cluster, [`config`] shows and changes its settings, and
-//! [`preflight`] checks whether it can replace a Go etcd. `etcdctl doctor` reuses their checks.
+//! [`daemon`] lists every command of `etcd`, and `commands` reads their flags into requests. Below
+//! that, [`config`] shows and changes a machine's settings, [`preflight`] checks whether it can
+//! replace a Go etcd, `machine` changes its part in a cluster, and [`cert`] works on a certificate
+//! directory. `etcdctl doctor` reuses their checks.
 //!
 //! The feature `tools` adds what reads backups and stopped members, such as `etcd recover`.
 #![cfg_attr(

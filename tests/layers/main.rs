@@ -1,5 +1,5 @@
 //! What Cargo cannot check of the layers: the order of the modules inside a crate, the size of a
-//! crate, and which files may use some libraries and etcd's error texts.
+//! crate, and which files may use a command line, some libraries and etcd's error texts.
 
 mod crates;
 
@@ -30,6 +30,20 @@ const LOWER_MODULES: [(&str, &[&str]); 5] = [
     ("pki/certs/", &["certs"]),
     ("state/logins/", &["logins"]),
 ];
+
+/// Paths of `src`, each with the modules of its own crate that it must not use.
+const UPPER_MODULES: [(&str, &[&str]); 3] = [
+    ("admin/", &["commands"]),
+    ("admin/machine/", &["config"]),
+    ("admin/cert/", &["config", "machine"]),
+];
+
+/// The paths that may use every module of their crate, because they list or define its commands.
+const TOPS: [&str; 4] =
+    ["admin/commands/", "admin/daemon.rs", "admin/daemon_help.rs", "admin/lib.rs"];
+
+/// The type of a parsed command line, its crate, and the only path there that may name it.
+const COMMAND_LINE: (&str, &str, &str) = ("Args", "admin/", "admin/commands/");
 
 /// The prefix of etcd's error texts, and the paths that may contain it outside tests: the API, and
 /// the tools that recognise these errors.
@@ -68,6 +82,17 @@ fn a_broken_rule_is_found_and_a_kept_one_is_not() {
         ("pki/certs/a.rs", "let s = r#\"crate::issuer \"\"#; crate::attic::f();", 1),
         ("storage/a.rs", "let s = \"\\\" openraft::\"; fjall::open();", 0),
         ("pki/certs/a.rs", "// crate::a\n/* /**/ crate::a */ fn f<'a>(x: &'a str) {}", 0),
+        ("admin/machine/a.rs", "use crate::commands::join::FORCE;", 1),
+        ("admin/report.rs", "use super::{commands::flags, error};", 1),
+        ("admin/daemon.rs", "use super::commands::join;", 0),
+        ("admin/commands/a.rs", "use crate::{commands::args::Args, config, machine};", 0),
+        ("admin/cert/a.rs", "use crate::{error, machine::Machine};", 1),
+        ("admin/cert/a.rs", "use super::super::machine; use super::machine_set;", 1),
+        ("admin/machine/a.rs", "use crate::{cert, config::change}; use etcd_config::Config;", 1),
+        ("admin/config/a.rs", "use crate::machine::change;", 0),
+        ("admin/machine/a.rs", "fn f(args: &Args) {} // Args", 1),
+        ("admin/daemon.rs", "fn f(args: &Args, more: Arguments) {}", 1),
+        ("etcdctl/a.rs", "use crate::commands::Args;", 0),
         ("storage/a.rs", "use openraft::Raft;", 1),
         ("api/a.rs", "use rustls::crypto::{CryptoProvider, aws_lc_rs};", 1),
         ("api/a.rs", "let fjall = 1; self.fjall.len();", 0),
@@ -112,6 +137,17 @@ fn check(file: &str, text: &str) -> Vec<String> {
         }
     }
     let is_in = |homes: &[&str]| homes.iter().any(|home| file.starts_with(home));
+    for (path, upper) in UPPER_MODULES.iter().filter(|(path, _)| is_in(&[path]) && !is_in(&TOPS)) {
+        for (at, other) in ["crate", "super"].iter().flat_map(|root| modules_named(&code, root)) {
+            if upper.contains(&other) {
+                report(at, format!("src/{path} must not use `{other}`, which lies above it"));
+            }
+        }
+    }
+    let (name, of_crate, home) = COMMAND_LINE;
+    for at in words(&code, name).filter(|_| is_in(&[of_crate]) && !is_in(&[home])) {
+        report(at, format!("`{name}` may be named in src/{home} only; take a typed request"));
+    }
     for (library, homes) in LIBRARIES.iter().filter(|(_, homes)| !is_in(homes)) {
         let home = homes.join(", src/");
         for at in words(&code, library).filter(|&at| in_path(&code, at, library.len())) {
