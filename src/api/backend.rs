@@ -9,6 +9,7 @@ use tokio::task::spawn_blocking;
 use tonic::Status;
 
 use super::activity::Activity;
+use super::listed_urls::ListedUrls;
 use super::{OwnMachine, RateLimits, Tracer, errors};
 use etcd_audit::AuditLog;
 use etcd_base::telemetry::metrics::Registry;
@@ -45,6 +46,7 @@ pub struct Backend {
     pub member: MemberId,
     /// In a pod: the peer URLs of the pods that its StatefulSet is to have.
     pub pod_urls: Option<watch::Receiver<Vec<String>>>,
+    pub listed_urls: ListedUrls,
     pub node: Node,
     pub proposer: Proposer,
     pub linear: LinearReader,

@@ -16,6 +16,7 @@ pub mod header;
 pub mod http;
 pub mod interim;
 pub mod json_gateway;
+pub mod listed_urls;
 mod member_state;
 pub mod metrics;
 pub mod peer;

@@ -30,6 +30,7 @@ mod start;
 mod start_log;
 mod steps;
 mod stop;
+mod taken_over;
 mod transition;
 mod watchdog;
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::error::ServerError;
 use super::{Ending, listeners, stop_signal};
+use etcd_api::listed_urls::with_tls;
 use etcd_base::systemd::Notifier;
 use etcd_base::tasks::{Signals, Supervisor};
 use etcd_base::telemetry::logging::LogHandle;
@@ -16,6 +17,7 @@ use etcd_config::{Config, ProxyMode, Tls, initial_members};
 use etcd_lifecycle::{Step, decide};
 use etcd_net::client::Options;
 use etcd_net::transport::{Bound, Credentials, Inherited};
+use etcd_pki::certs::certificates_in;
 use etcd_proxy::{
     self as proxy, Listening, Obstacle, OwnCertificate, Program, Proxy, ProxyError, Settings,
 };
@@ -94,7 +96,39 @@ struct Running {
     proxy: Proxy,
     dir: ProxyDir,
     members: ClusterUrls,
+    peer_ports: PeerPorts,
+}
+
+/// Where the proxy reads the member list.
+struct PeerPorts {
     credentials: Option<Credentials>,
+    /// Whether the proxy has a client certificate of the built-in CAs.
+    prefers_tls: bool,
+}
+
+impl PeerPorts {
+    fn open(config: &Config) -> Result<Self, ServerError> {
+        let tls = &config.client_tls;
+        let file = tls.client_cert_file.as_deref().or(tls.cert_file.as_deref());
+        let chain = file.map(certificates_in).unwrap_or_default();
+        let prefers_tls = chain.first().is_some_and(|own| own.client_role().is_some());
+        Ok(Self { credentials: listeners::credentials_of_proxy(config)?, prefers_tls })
+    }
+
+    /// During a transition to the built-in CAs, the peer ports list plaintext URLs that take TLS too.
+    /// Afterwards, the URLs that the proxy has stored take nothing else.
+    async fn members(&self, urls: &[Url]) -> Option<ClusterUrls> {
+        let credentials = self.credentials.as_ref();
+        if !self.prefers_tls {
+            return cluster_urls(urls, credentials).await;
+        }
+        let secured = Vec::from_iter(urls.iter().map(Url::with_tls));
+        if let Some(members) = cluster_urls(&secured, credentials).await {
+            return Some(ClusterUrls { client_urls: with_tls(&members.client_urls), ..members });
+        }
+        let plaintext = Vec::from_iter(urls.iter().filter(|url| !url.scheme.is_tls()).cloned());
+        cluster_urls(&plaintext, credentials).await
+    }
 }
 
 async fn start(
@@ -112,7 +146,7 @@ async fn start(
     }
     let dir = ProxyDir::open(&config.member.data_dir, config.member.wal_dir.as_deref())?;
     let (listening, tls) = listeners::bind_for_proxy(config, inherited).await?;
-    let credentials = listeners::credentials_of_proxy(config)?;
+    let peer_ports = PeerPorts::open(config)?;
     let known = parsed(&dir.peer_urls());
     let first = match first {
         Some(first) => first,
@@ -127,7 +161,7 @@ async fn start(
         None => initial_peer_urls(config).await.map_err(ServerError::Elsewhere)?,
     };
     let members = loop {
-        match cluster_urls(&first, credentials.as_ref()).await {
+        match peer_ports.members(&first).await {
             Some(members) => break members,
             None => {
                 let urls: Vec<String> = first.iter().map(ToString::to_string).collect();
@@ -147,7 +181,7 @@ async fn start(
     dir.remember(&members.peer_urls)?;
     let proxy = proxy::start(&settings, listening, supervisor)?;
     tracing::info!("ready to serve client requests");
-    Ok(Running { proxy, dir, members, credentials })
+    Ok(Running { proxy, dir, members, peer_ports })
 }
 
 /// A URL says whether it has TLS, so one without is refused instead of being changed.
@@ -175,7 +209,7 @@ impl Running {
         loop {
             tokio::time::sleep(pause).await;
             let urls = parsed(&self.members.peer_urls);
-            let Some(members) = cluster_urls(&urls, self.credentials.as_ref()).await else {
+            let Some(members) = self.peer_ports.members(&urls).await else {
                 continue;
             };
             if members.peer_urls != self.members.peer_urls

@@ -24,6 +24,7 @@ use super::{
     certificates, conversion, declared_auth, hardening, listeners, master_keys, root_password,
     start_log, watchdog,
 };
+use etcd_api::listed_urls::ListedUrls;
 use etcd_api::{Backend, Health, OwnMachine, RateLimits, Tracer, interim, peer};
 use etcd_audit::AuditLog;
 use etcd_base::systemd::Notifier;
@@ -132,7 +133,7 @@ pub(super) async fn start(
     // changed while this member was down.
     let credentials = certificates::start(&bound, config, &node, &reporter, &registry, supervisor);
     let go_log = pending.as_ref().map(|pending| pending.log_end(identity));
-    let transition = InTransition::start(config, &bound, old_copies, supervisor);
+    let transition = InTransition::start(config, &bound, old_copies, &backend, supervisor);
     let progress = transition.as_ref().map(|it| it.router(&backend)).unwrap_or_default();
     serve_before_quorum(
         &mut bound,
@@ -504,6 +505,7 @@ fn backend(
         own_machine: own_machine(config),
         compacts_automatically: config.compaction.retention.is_on(),
         ids: RequestIds::new(identity.member, started),
+        listed_urls: ListedUrls::default(),
         pod_urls: parts.pod.map(Pod::replica_urls),
         settings: config.member.clone(),
         master_key_id: data_dir.master_key_id().map(str::to_owned),

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 
 use super::listeners::Listeners;
 use super::old_copies::OldCopies;
+use super::taken_over;
 use etcd_api::Backend;
 use etcd_api::http::respond;
 use etcd_base::tasks::blocking::run_blocking;
@@ -48,6 +49,7 @@ impl InTransition {
         config: &Config,
         listeners: &Listeners,
         copies: Option<OldCopies>,
+        backend: &Arc<Backend>,
         supervisor: &Supervisor,
     ) -> Option<Self> {
         let copies = copies?;
@@ -67,6 +69,7 @@ impl InTransition {
         // This needs no quorum, which an expired certificate may be the reason for lacking.
         let following = member.clone().update_copies_until_closed(copies, sender);
         supervisor.spawn_until_stop("old-files", Stage::Maintenance, following);
+        taken_over::follow(config, &member.peer, backend, supervisor);
         Some(member)
     }
 

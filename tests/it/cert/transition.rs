@@ -1,12 +1,22 @@
-//! The takeover of a member with certificates of another CA. A script stands in for systemd, so the
-//! sandbox and clusters of several members are left to `tests/packages`.
+//! The takeover of running members. A script stands in for systemd, so the sandbox and clusters of
+//! several machines are left to `tests/packages`.
 
 use crate::support::own_network;
 use crate::support::server::Kind;
 
+fn passes(checks: &str) {
+    let programs = ["etcd", "etcdctl"].map(|name| (name, Kind::Ours.program(name)));
+    let script = [include_str!("transition_machine.sh"), checks].concat();
+    let Some(printed) = own_network::run(&script, &programs) else { return };
+    assert_eq!(printed.lines().last(), Some("all checks have passed"), "{printed}");
+}
+
 #[test]
 fn the_transition_follows_the_old_files_and_names_their_dates() {
-    let programs = ["etcd", "etcdctl"].map(|name| (name, Kind::Ours.program(name)));
-    let Some(printed) = own_network::run(include_str!("transition.sh"), &programs) else { return };
-    assert_eq!(printed.lines().last(), Some("all checks have passed"), "{printed}");
+    passes(include_str!("transition.sh"));
+}
+
+#[test]
+fn clients_that_follow_the_member_list_move_to_tls_before_the_end() {
+    passes(include_str!("transition_list.sh"));
 }

@@ -20,7 +20,7 @@ use etcd_state::Demand;
 
 pub(crate) async fn list(
     shared: Arc<Shared>,
-    _: CallCredentials,
+    credentials: CallCredentials,
     request: MemberListRequest,
 ) -> Result<MemberListResponse, Status> {
     let backend = &shared.backend;
@@ -30,6 +30,7 @@ pub(crate) async fn list(
     } else {
         backend.members()
     };
+    let members = backend.listed_urls.for_client(credentials.connection(), members);
     // As in etcd, the headers of membership responses have no revision.
     Ok(MemberListResponse { header: header::at(backend, 0), members })
 }

@@ -166,6 +166,7 @@ fn backend(running: &Running, health: watch::Receiver<Health>) -> Backend {
     });
     Backend {
         pod_urls: None,
+        listed_urls: crate::listed_urls::ListedUrls::default(),
         cluster: ClusterId(0xc1),
         member: MemberId(0x8e9e_05c5_2164_694d),
         proposer: node.proposer(),

@@ -2,20 +2,22 @@
 
 use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{any, get, put};
+use axum::{Extension, Router};
 use serde::Serialize;
 use serde_json::json;
 
 use super::members::{add, remove, update};
 use crate::backend::Backend;
 use crate::http::respond;
+use etcd_net::transport::Identity;
 use etcd_proto::etcdserverpb::Member;
 
 type Node = State<Arc<Backend>>;
+type Client = Option<Extension<Identity>>;
 
 pub(super) fn router(backend: &Arc<Backend>) -> Router {
     Router::new()
@@ -46,15 +48,19 @@ impl From<Member> for V2Member {
     }
 }
 
-async fn members(State(backend): Node) -> Response {
-    let members: Vec<V2Member> = backend.members().into_iter().map(V2Member::from).collect();
+fn listed(backend: &Backend, client: Client) -> impl Iterator<Item = Member> + use<> {
+    let client = client.map(|Extension(identity)| identity);
+    backend.listed_urls.for_client(client.as_ref(), backend.members()).into_iter()
+}
+
+async fn members(State(backend): Node, client: Client) -> Response {
+    let members: Vec<V2Member> = listed(&backend, client).map(V2Member::from).collect();
     respond::json_line(&json!({ "members": members }))
 }
 
-async fn leader(State(backend): Node) -> Response {
+async fn leader(State(backend): Node, client: Client) -> Response {
     let leader = backend.node.status().leader;
-    let found =
-        backend.members().into_iter().find(|member| leader.is_some_and(|id| id.0 == member.id));
+    let found = listed(&backend, client).find(|member| leader.is_some_and(|id| id.0 == member.id));
     if let Some(member) = found {
         return respond::json_line(&V2Member::from(member));
     }
@@ -64,8 +70,8 @@ async fn leader(State(backend): Node) -> Response {
 }
 
 /// The client URLs of all members, as text.
-async fn machines(State(backend): Node) -> String {
-    let urls = backend.members().into_iter().flat_map(|member| member.client_ur_ls);
+async fn machines(State(backend): Node, client: Client) -> String {
+    let urls = listed(&backend, client).flat_map(|member| member.client_ur_ls);
     urls.collect::<Vec<_>>().join(", ")
 }
 

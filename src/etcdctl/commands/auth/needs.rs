@@ -116,7 +116,9 @@ pub(super) async fn find(
 
 async fn has_local_member(session: &Session, environment: &Environment) -> Result<bool, Failure> {
     let Ok(Some(config)) = local_member::config(environment) else { return Ok(false) };
-    let urls = Vec::from_iter(config.member.advertise_client_urls.iter().map(ToString::to_string));
+    // During a transition, the list shows the plaintext URLs with TLS.
+    let urls = config.member.advertise_client_urls.iter();
+    let urls = Vec::from_iter(urls.flat_map(|url| [url.to_string(), url.with_tls().to_string()]));
     let request = MemberListRequest::default();
     let members = session.request(session.client.cluster().member_list(request)).await?.members;
     let mut namesakes = members.iter().filter(|member| member.name == config.member.name);

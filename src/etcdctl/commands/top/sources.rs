@@ -130,7 +130,10 @@ impl<'a> Sources<'a> {
 
     fn follow_member_list(&mut self) {
         let lists = self.reachable().filter_map(|source| source.observed.borrow().members.clone());
-        let Some((_, mut members)) = lists.max_by_key(|(applied, _)| *applied) else { return };
+        // During a transition to mutual TLS, only the members that have been taken over list TLS.
+        let has_tls = |it: &Member| it.client_ur_ls.iter().any(|url| url.starts_with("https://"));
+        let best = lists.max_by_key(|(applied, members)| (members.iter().any(has_tls), *applied));
+        let Some((_, mut members)) = best else { return };
         // A gRPC proxy lists itself, without an ID.
         members.retain(|member| member.id != 0);
         let urls: Vec<&String> = members.iter().flat_map(|member| &member.client_ur_ls).collect();
