@@ -55,6 +55,15 @@ tell_story_of_upgrade() {
 
 secure_a_cluster() { tell_story DEBIAN_ETCD_DIR="$debian_etcd"; }
 
+tell_story_under_patroni() {
+  local variable folders=()
+  for variable in ETCD_REFERENCE_DIR PATRONI_DIR POSTGRES_DIR; do
+    [[ -d ${!variable:-} ]] || { skipped "a cluster under Patroni; $variable names no folder" && return; }
+    folders+=("$variable=$(realpath "${!variable}")")
+  done
+  tell_story "${folders[@]}"
+}
+
 need_python_apt() {
   cached "$tools/python-apt" unpack_debs python3-apt python-apt-common || fail "apt-get cannot download python3-apt"
   once "$work/layers/python-apt" copy_python_apt

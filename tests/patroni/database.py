@@ -24,22 +24,27 @@ def install_certificates(ca, certificate, key):
     os.replace(f"{PKI}.new", PKI)
 
 
-def configuration(name, hosts):
+def settings_with_login(hosts):
+    """How Patroni reaches these members with the files of `install_certificates`."""
+    return {
+        "protocol": "https",
+        "hosts": [f"{host.address}:2379" for host in hosts],
+        "username": USER,
+        "password": PASSWORD,
+        "cacert": f"{PKI}/ca.crt",
+        "cert": f"{PKI}/client.crt",
+        "key": f"{PKI}/client.key",
+    }
+
+
+def configuration(name, etcd3):
     api, postgres = f"127.0.0.1:{API_PORTS[name]}", f"127.0.0.1:{PORTS[name]}"
     return {
         "scope": "shop",
         "namespace": NAMESPACE,
         "name": name,
         "restapi": {"listen": api, "connect_address": api},
-        "etcd3": {
-            "protocol": "https",
-            "hosts": [f"{host.address}:2379" for host in hosts],
-            "username": USER,
-            "password": PASSWORD,
-            "cacert": f"{PKI}/ca.crt",
-            "cert": f"{PKI}/client.crt",
-            "key": f"{PKI}/client.key",
-        },
+        "etcd3": etcd3,
         "bootstrap": {"dcs": {"synchronous_mode": True}, "initdb": ["no-sync", "data-checksums"]},
         "postgresql": {
             "listen": postgres,
@@ -66,15 +71,25 @@ def states():
     return {name: json.loads(api(name, "/patroni")) for name in PORTS}
 
 
+def start_patroni(name, etcd3):
+    file = WORK / f"{name}.yml"
+    file.write_text(json.dumps(configuration(name, etcd3)))
+    # PostgreSQL refuses to run as root.
+    as_nobody = "unshare --user --map-user=65534 --map-group=65534"
+    return Daemon(name, f"{as_nobody} {os.environ['PATRONI_DIR']}/patroni {file}")
+
+
 class Database:
-    def __init__(self, hosts):
-        self.daemons = []
-        for name in PORTS:
-            file = WORK / f"{name}.yml"
-            file.write_text(json.dumps(configuration(name, hosts)))
-            # PostgreSQL refuses to run as root.
-            as_nobody = "unshare --user --map-user=65534 --map-group=65534"
-            self.daemons.append(Daemon(name, f"{as_nobody} {os.environ['PATRONI_DIR']}/patroni {file}"))
+    def __init__(self, etcd3):
+        self.daemons = {name: start_patroni(name, etcd3) for name in PORTS}
+
+    def restart(self, name, etcd3):
+        """Only Patroni gets the signal, as under a unit with KillMode=process."""
+        self.daemons[name].terminate()
+        eventually(f"the Patroni of {name} has ended", lambda: self.daemons[name].poll() is not None)
+        since = time.time()
+        self.daemons[name] = start_patroni(name, etcd3)
+        eventually(f"{name} has read etcd", lambda: json.loads(api(name, "/patroni"))["dcs_last_seen"] >= int(since))
 
     def settle(self):
         """Waits until both nodes have read etcd anew and agree on their roles. Returns primary and standby."""
@@ -89,7 +104,7 @@ class Database:
             return is_current and is_running and len(primaries) == len(standbys) == 1 and (*primaries, *standbys)
 
         result = eventually("Patroni has a primary and a synchronous standby", roles)
-        require(all(daemon.poll() is None for daemon in self.daemons), "a Patroni has ended")
+        require(all(daemon.poll() is None for daemon in self.daemons.values()), "a Patroni has ended")
         return result
 
     def switch_over(self):

@@ -7,7 +7,7 @@ import sys
 import time
 
 from cluster import PatroniEtcd
-from database import Database
+from database import Database, settings_with_login
 from host import Host
 from network import Network
 from support import Failure, require, run
@@ -32,7 +32,7 @@ class Life:
         network.connect(APPLICATION, os.getpid())
         self.cluster = PatroniEtcd([Host(name, address, network) for name, address in MEMBERS.items()])
         self.cluster.begin_as_go_etcd()
-        self.database = Database(self.cluster.hosts)
+        self.database = Database(settings_with_login(self.cluster.hosts))
         primary, _ = self.database.settle()
         self.writer = Writer(primary)
         print("ok: Patroni runs on the Go etcd")

@@ -25,6 +25,7 @@ from transition import (
 from trust import trust_new_cluster
 from tutorial import follow_the_tutorial
 from unattended import set_up_unattended
+from under_patroni import secure_under_patroni
 
 STORIES = {
     "hosts": live_on_three_hosts,
@@ -48,6 +49,7 @@ STORIES = {
     "secure_twice": secure_twice,
     "secure_lost_member": secure_with_a_lost_member,
     "secure_expired": secure_after_expiry,
+    "secure_patroni": secure_under_patroni,
 }
 
 set_up_namespaces()
