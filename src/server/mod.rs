@@ -19,6 +19,7 @@ mod hardening;
 mod hint;
 mod listeners;
 mod master_keys;
+mod old_command;
 mod old_copies;
 mod open_stores;
 mod own_membership;

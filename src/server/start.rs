@@ -251,6 +251,7 @@ async fn open(
     inherited: Inherited,
     supervisor: &Supervisor,
 ) -> Result<Opened, ServerError> {
+    super::old_command::refuse(config)?;
     let access = Authenticators::open(config, registry)?;
     steps::refuse_go_data(config)?;
     let keys = master_keys::load(config, reporter).await?;

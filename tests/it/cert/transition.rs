@@ -20,3 +20,8 @@ fn the_transition_follows_the_old_files_and_names_their_dates() {
 fn clients_that_follow_the_member_list_move_to_tls_before_the_end() {
     passes(include_str!("transition_list.sh"));
 }
+
+#[test]
+fn a_member_refuses_its_old_command_until_an_abort_and_doctor_names_its_process() {
+    passes(include_str!("transition_old_command.sh"));
+}

@@ -21,6 +21,10 @@ impl Processes {
         Self(Installation::running())
     }
 
+    pub(super) fn all(&self) -> &[Installation] {
+        &self.0
+    }
+
     /// `None` unless exactly one listens at this client URL, and is no pod.
     pub(super) fn at(&self, url: &Url) -> Option<&Installation> {
         let port = url.port()?.to_string();

@@ -75,7 +75,7 @@ fn flags_to_pass(Facts { survey, service, .. }: &Facts) -> Option<String> {
     })
 }
 
-fn unreached(Facts { survey, joining, .. }: &Facts) -> Finding {
+fn unreached(Facts { survey, joining, rivals, .. }: &Facts) -> Finding {
     let mut finding = Finding::new(Severity::Critical, "no-response", "No known member responds.")
         .evidence(survey.probes.iter().map(failure));
     if let Some(pods) = &survey.pods {
@@ -86,8 +86,10 @@ fn unreached(Facts { survey, joining, .. }: &Facts) -> Finding {
                 machines, or list them in --endpoints.",
         );
         // The finding about the service says whether it is safe to start.
-        let is_explained =
-            |probe: &Probe| (probe.is_here || joining.is_some()) && probe.port == Port::Closed;
+        let is_explained = |probe: &Probe| {
+            let is_closed = (probe.is_here || joining.is_some()) && probe.port == Port::Closed;
+            is_closed || (probe.is_here && !rivals.is_empty())
+        };
         for probe in survey.probes.iter().filter(|it| !it.hint.is_empty() && !is_explained(it)) {
             finding = finding.advice(format!("For {}, {}.", probe.endpoint, probe.hint));
         }

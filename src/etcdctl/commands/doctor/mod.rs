@@ -32,6 +32,7 @@ mod pods;
 mod probe;
 mod quorum;
 mod report;
+mod rivals;
 mod runbooks;
 mod security;
 mod service;
@@ -56,7 +57,7 @@ use connection::Connection;
 use etcd_base::args::{Flag, Parsed, Values, flags};
 use etcd_base::types::clock::unix_time;
 use etcd_base::types::go_formats::io_error;
-use etcd_base::types::url::mask_logins;
+use etcd_base::types::url::{Url, mask_logins};
 use etcd_command::failure::{ExitKind, Failure};
 use etcd_command::format::Format;
 use etcd_command::output::show;
@@ -65,6 +66,7 @@ use installations::{Installations, Processes};
 use judgement::{Facts, judge};
 use member_files::MemberFiles;
 use report::Report;
+use rivals::Rival;
 use service::LocalService;
 use survey::Survey;
 
@@ -136,7 +138,7 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let processes = blocking(deadlines.login, Processes::find).await.unwrap_or_default();
     let endpoints = session.iter().flatten().flat_map(|session| session.client.endpoints());
     let urls: Vec<_> = endpoints.map(|endpoint| endpoint.url.clone()).collect();
-    let service = LocalService::choose(unit, &processes, &urls, deadlines.login).await;
+    let (service, rivals) = local_service(unit, &processes, &urls, deadlines.login).await;
     let layout = former_members::layout(values);
     let mut survey = match session {
         Ok(Ok(session)) => Survey::take(&session, service.as_ref(), environment, deadlines).await,
@@ -198,6 +200,7 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let facts = Facts {
         survey,
         service,
+        rivals,
         backups,
         ca_keys,
         applications,
@@ -213,6 +216,20 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         former_members::check(holdings, &facts, &mut report);
     }
     present(report, &facts, format, bundle.as_deref(), log.as_deref())
+}
+
+/// What runs this machine's member, and the servers that keep the unit from starting.
+async fn local_service(
+    unit: Option<LocalService>,
+    processes: &Processes,
+    endpoints: &[Url],
+    deadline: Instant,
+) -> (Option<LocalService>, Vec<Rival>) {
+    let rivals = rivals::find(unit.as_ref(), processes, deadline).await;
+    if rivals.iter().any(Rival::has_data_dir) {
+        return (unit, rivals);
+    }
+    (LocalService::choose(unit, processes, endpoints, deadline).await, rivals)
 }
 
 fn present(

@@ -82,6 +82,7 @@ pub(super) fn check(facts: &Facts, report: &mut Report) -> bool {
         return false;
     };
     let finding = describe(service, found, start, report);
+    let finding = finding.evidence(facts.rivals.iter().map(super::rivals::Rival::describe));
     let is_running = !service.is_unit() || found.unit.is_active();
     let files = facts.files.as_ref().filter(|_| found.responder.is_none());
     if files.is_some_and(|files| !files.expired(facts.now).is_empty()) {

@@ -1,13 +1,15 @@
 //! States that resemble another fault, or none.
 
 use std::fs;
+use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 
 use etcd::certs::Purpose;
 
 use super::{Operator, advised, assert_has, assert_lacks, finding, kinds};
 use crate::support::cluster::{Cluster, Plan, address};
-use crate::support::pki::valid;
+use crate::support::pki::{Pki, valid};
+use crate::support::server::Kind;
 use crate::support::wait::eventually;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -103,6 +105,34 @@ async fn a_wrong_peer_certificate_is_named_from_both_sides() {
         let found = operator.finds("peer-certificate", "is only for");
         assert_has(&found["summary"], "of m2");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn another_process_on_the_data_of_the_service_is_named_instead_of_a_ca() {
+    let mut cluster = Cluster::start(Plan::of(3).with_mutual_tls()).await;
+    let mut operator = Operator::beside(&cluster, 2);
+    operator.set("ETCDCTL_COMMAND_TIMEOUT", "5s");
+    operator.write("state", "ActiveState=activating\nSubState=auto-restart\n");
+    cluster.stop(2);
+    let old = Pki::new();
+    old.issue("peer", Purpose::Peer, &[&address::host().to_string()], valid());
+    // Only root may inspect a hardened process.
+    let flags = [old.peer_flags(), old.server_flags(), vec!["--harden-process=false".to_owned()]];
+    cluster.launch_with(2, &Vec::from_iter(flags.iter().flatten().map(String::as_str)));
+    let member = &cluster.members[2];
+    eventually("the ports", || TcpStream::connect(member.client_address()).ok());
+
+    let report = operator.until("the process", |report| {
+        finding(report, "service", "another process holds").is_some()
+    });
+    let found = finding(&report, "service", "").unwrap();
+    let process = member.process.as_ref().unwrap().pid();
+    let program = fs::canonicalize(Kind::Ours.program("etcd")).unwrap();
+    let holds =
+        format!("{}, and holds the data directory {}", program.display(), member.data().display());
+    assert_has(&found["evidence"], &format!("process {process} runs {holds}"));
+    assert_eq!(advised(&found, "kill"), format!("kill {process}"));
+    assert_eq!(finding(&report, "peer-certificate", ""), None);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -7,6 +7,7 @@ use super::ca_keys::{self, CaKeys};
 use super::member_files::{self, MemberFiles};
 use super::peer_certificates::{self, Handshakes};
 use super::report::Report;
+use super::rivals::{self, Rival};
 use super::service::{Examination, LocalService};
 use super::survey::{Probe, Survey};
 use super::{
@@ -21,6 +22,8 @@ pub(super) struct Facts {
     pub(super) survey: Survey,
     /// Set on a member's machine.
     pub(super) service: Option<(LocalService, Examination)>,
+    /// The other servers that keep this machine's unit from starting.
+    pub(super) rivals: Vec<Rival>,
     pub(super) files: Option<MemberFiles>,
     /// This machine's unit, even if it runs no member of this cluster.
     pub(super) installed: Option<Installation>,
@@ -46,8 +49,14 @@ pub(super) fn judge(facts: &Facts) -> Report {
         }
         names::check(&facts.lookups, &mut report);
         member_files::check(facts, &mut report);
-        peer_certificates::check(facts, &mut report);
-        needs_repair = service_findings::check(facts, &mut report);
+        if let Some(finding) = rivals::finding(facts) {
+            report.add(finding);
+            report.unchecked("this machine's service, until it has its data and ports again");
+            needs_repair = true;
+        } else {
+            peer_certificates::check(facts, &mut report);
+            needs_repair = service_findings::check(facts, &mut report);
+        }
         let service = facts.service.as_ref().map(|(service, _)| service);
         other_clusters::check(service, survey, &mut report);
         forced_start::check(service, survey, &mut report);
