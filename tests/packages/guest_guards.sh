@@ -207,6 +207,28 @@ exchanged_by_hand_is_updated() {
   ok "the tarball's program is updated without consent, and keeps the distribution's unit and settings"
 }
 
+# Without a unit, and with its data in its working directory. It begins and ends without a package.
+hand_started_member_is_exchanged() {
+  local home=/opt/etcd-v3.5.8-linux-amd64 pid
+  local ctl=(bare /root/etcdctl --endpoints http://localhost:2379)
+  tar -C /root --strip-components=1 --wildcards --no-wildcards-match-slash -xzf /srv/etcd/etcd-v*-linux-amd64.tar.gz \
+    '*/etcdctl' '*/etcdutl'
+  install -D /root/go-etcd $home/etcd
+  (cd $home && env -i setsid --fork ./etcd >/root/etcd.log 2>&1)
+  eventually "${ctl[@]}" put by hand
+  [[ $(bash /guest/play.sh /guest/blocks/preflight) == *"started in $home"*"$home/etcd is the file to replace"* ]]
+  [[ $(bash /guest/play.sh /guest/blocks/running-binaries) == *"$home/etcd: STILL THE GO ETCD" ]]
+  play /guest/blocks/exchange-by-hand
+  eventually "${ctl[@]}" endpoint health
+  [ "$("${ctl[@]}" get --print-value-only by)" = hand ]
+  [[ $(bash /guest/play.sh /guest/blocks/running-binaries) == *"$home/etcd: etcd in Rust" ]]
+  pid=$(pidof etcd)
+  kill "$pid"
+  eventually refused kill -0 "$pid"
+  rm -r $home
+  ok "a member that was started by hand is migrated by the manual, whose check tells the two programs apart"
+}
+
 generates() { rm -rf /guest/generated && /usr/lib/systemd/system-generators/etcd-generator /guest/generated; }
 generator_is_careful() {
   local first=/guest/generated/etcd-backup-first.timer.d/00-0-directory.conf
@@ -269,6 +291,7 @@ guards_the_deb() {
   changes_nothing 'etcd-server was removed*REPLACE_GO_ETCD=yes apt-get install etcd' by_dpkg
   changes_nothing 'dpkg-query cannot tell' without dpkg-query with_consent yes by_dpkg
   dpkg --purge etcd-server >/dev/null
+  hand_started_member_is_exchanged
   mkdir -p /var/lib/etcd
   mv /srv/elsewhere /var/lib/etcd/default
   changes_nothing '/var/lib/etcd/default holds the data of another etcd' by_dpkg

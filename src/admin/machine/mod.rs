@@ -22,6 +22,7 @@ pub(crate) mod problems;
 #[cfg(feature = "tools")]
 pub(crate) mod recovery;
 pub(crate) mod settings;
+pub(crate) mod shadowed;
 pub(crate) mod systemctl;
 pub(crate) mod takeover;
 pub(crate) mod voters;

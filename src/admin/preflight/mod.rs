@@ -1,7 +1,9 @@
 //! `etcd preflight`: what a start in the place of a Go etcd would refuse or do differently. It
 //! changes nothing.
 
+mod binaries;
 mod data;
+mod jobs;
 mod memory;
 mod peers;
 mod report;
@@ -34,6 +36,9 @@ Usage:
 
 Checks whether this binary can replace a Go etcd. It reports what would be refused, what would behave
 differently, and how much space, time and memory the conversion takes. It changes nothing.
+It names the binary to replace, the Go programs that come first in PATH, and the jobs of cron and
+systemd that copy member/snap.
+
 Run it as root on each machine. It converts a copy of the data in TMPDIR, by default /var/tmp, and
 connects to the other members with this member's certificates.
 
@@ -81,7 +86,7 @@ fn failure(code: i32, reason: &str, usage: &str, output: Output) -> Exit {
 /// configuration if it is valid. Changes to the server's working directory.
 #[cfg(feature = "tools")]
 pub fn start_refusals(launch: Launch) -> (Vec<String>, Option<etcd_config::Config>) {
-    let source = Source { launch, description: String::new(), process: None, unit: None };
+    let source = Source::of_flags(launch);
     if let Err(reason) = source.enter() {
         return (vec![reason], None);
     }
@@ -114,6 +119,7 @@ fn check(source: &Source, current: &Launch) -> Result<Report, String> {
     source.enter()?;
     let mut report = Report::default();
     report.fact("Settings", &source.description);
+    binaries::name_members(source, &mut report);
     match settings::check(&source.launch, &mut report) {
         Some(loaded) => {
             for (name, meant) in misspelt_protections(&source.launch, &loaded.provenance) {
@@ -134,5 +140,7 @@ fn check(source: &Source, current: &Launch) -> Result<Report, String> {
             "certificates and data cannot be checked until you fix the errors in the settings",
         ),
     }
+    binaries::check_path(current.variable("PATH"), &mut report);
+    jobs::check(current.variable("SYSTEMD_UNIT_PATH"), &mut report);
     Ok(report)
 }

@@ -1,7 +1,8 @@
 //! Finds how the Go etcd is started: from the command line, its systemd unit, or its process.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use super::binaries;
 use crate::config::service;
 use crate::key_advice::advise_for;
 use crate::machine::systemctl;
@@ -14,6 +15,8 @@ pub(super) struct Source {
     pub(super) description: String,
     pub(super) process: Option<u32>,
     pub(super) unit: Option<String>,
+    /// The file that the unit or the process runs.
+    pub(super) binary: Option<PathBuf>,
 }
 
 impl Source {
@@ -21,16 +24,16 @@ impl Source {
     /// start; otherwise those of the only server on this machine.
     pub(super) fn find(current: &Launch) -> Result<Self, String> {
         if current.first_setting().is_some() {
-            let description = "the given flags and variables".to_owned();
-            return Ok(Self { launch: current.clone(), description, process: None, unit: None });
+            return Ok(Self::of_flags(current.clone()));
         }
         let without_unit = match service(current)?.inspect(advise_for) {
             Some(Installation { starter: Starter::Unit(unit), launch, .. })
                 if unit.wrapper.is_none() =>
             {
                 let description = unit.service.unit.display().to_string();
+                let binary = binaries::of_unit(&unit);
                 let unit = Some(unit.service.name());
-                return Ok(Self { launch, description, process: None, unit });
+                return Ok(Self { launch, description, process: None, unit, binary });
             }
             Some(_) => "etcd.service runs another program",
             None => "there is no etcd.service",
@@ -47,6 +50,11 @@ impl Source {
         }
     }
 
+    pub(super) fn of_flags(launch: Launch) -> Self {
+        let description = "the given flags and variables".to_owned();
+        Self { launch, description, process: None, unit: None, binary: None }
+    }
+
     pub(super) fn of_process(process: u32) -> Result<Self, String> {
         let unreadable = |error| {
             format!(
@@ -56,8 +64,9 @@ impl Source {
         };
         let launch =
             Installation::of_process(process).inspect(advise_for).map_err(unreadable)?.launch;
-        let description = format!("process {process}");
-        Ok(Self { launch, description, process: Some(process), unit: None })
+        let description = format!("process {process}, started in {}", launch.directory.display());
+        let binary = binaries::of_process(process);
+        Ok(Self { launch, description, process: Some(process), unit: None, binary })
     }
 
     /// The limit that the server would have. With flags, this command stands for the server.

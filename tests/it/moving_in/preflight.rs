@@ -52,7 +52,7 @@ impl Outcome {
 /// Every call has flags, `--pid` or a unit, so that none finds the server of another test.
 pub(super) fn preflight<S: AsRef<str>>(words: &[S], variables: &[(&str, &str)]) -> Outcome {
     let mut command = Kind::Ours.command("etcd");
-    command.envs(variables.iter().copied());
+    command.env("SYSTEMD_UNIT_PATH", "/nowhere").envs(variables.iter().copied());
     let output = command.arg("preflight").args(words.iter().map(S::as_ref)).output().unwrap();
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     Outcome { code: output.status.code(), said }
@@ -88,6 +88,8 @@ fn a_member_of_each_release_passes_running_and_stopped_and_stays_as_it_is() {
         assert_says(running.section("Different:"), "max-wals (flag --max-wals) changes nothing");
         assert_says(running.section("Different:"), "member/snap/db");
         assert_says(&running.said, "a copy of the data was converted");
+        let binary = fs::canonicalize(release.join("etcd")).unwrap();
+        assert_says(&running.said, &format!("{} is the file to replace", binary.display()));
         let cramped = of_process(&old.process, &[("TMPDIR", "/nowhere")]);
         assert_says(cramped.section("Not checked:"), "the conversion of the database");
         assert!(!running.said.contains("authentication"), "{}", running.said);
@@ -190,6 +192,38 @@ fn the_settings_come_from_the_units_of_debian_and_centos() {
     overridden.refuses("which is empty, overrides data");
     let layered = of_unit(&format!("{debian}\nEnvironment=ETCD_CONFIG_FILE={}", file.display()));
     assert_says(layered.section("Different:"), "override the file: environment ETCD_DATA_DIR");
+}
+
+#[test]
+fn the_binary_of_the_unit_go_programs_in_path_and_old_backup_jobs_are_named() {
+    let home = TempDir::new().unwrap();
+    let dir = home.path().to_str().unwrap();
+    let write = |name: &str, text: &str| {
+        fs::write(home.path().join(name), text).unwrap();
+        fs::set_permissions(home.path().join(name), fs::Permissions::from_mode(0o755)).unwrap();
+    };
+    write("etcdctl", "\x7fELF");
+    write("backup", "#!/bin/sh\ncp -r /opt/etcd/data/member/snap /backup\n");
+    write("nightly.service", &format!("[Service]\nExecStart=-{dir}/backup\n"));
+    let check = |command: &str, path: &str| {
+        write("etcd.service", &format!("[Service]\nExecStart={command}\n"));
+        preflight::<&str>(&[], &[("SYSTEMD_UNIT_PATH", dir), ("PATH", path)])
+    };
+    let server = format!("/opt/none/etcd --data-dir {dir}/etcd");
+    for command in [server.clone(), format!("/bin/bash -c \"GOMAXPROCS=$(nproc) {server}\"")] {
+        let outcome = check(&command, dir);
+        assert_says(&outcome.said, "Binary:   /opt/none/etcd is the file to replace; otherwise");
+        let different = outcome.section("Different:");
+        assert_says(different, &format!("{dir}/etcdctl comes first in PATH"));
+        assert_says(different, &format!("{dir}/backup:2 uses member/snap"));
+        assert_says(different, "use `etcdctl snapshot save FILE`");
+    }
+
+    let ours = Kind::Ours.program("etcd");
+    let path = format!("{}:{dir}", ours.parent().unwrap().display());
+    let outcome = check(&format!("{} --data-dir {dir}/etcd", ours.display()), &path);
+    assert_says(&outcome.said, &format!("{} is etcd in Rust already", ours.display()));
+    assert!(!outcome.said.contains("comes first"), "{}", outcome.said);
 }
 
 fn write_v2(address: &str, path: &str, form: &str) {
