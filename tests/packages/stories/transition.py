@@ -18,6 +18,7 @@ from setups import OPENSSL_CA, token_in
 OLD_CA = "--cacert /etc/etcd/ssl/ca.crt --cert /etc/etcd/ssl/writer.crt --key /etc/etcd/ssl/writer.key"
 ADMIN = "/etc/etcd/pki/clients/admin.crt"
 LOAD_BALANCER = "etcd.example.org"
+OLD_HOSTS = f"IP:10.0.0.5,IP:10.0.0.6,IP:10.0.0.7,DNS:{LOAD_BALANCER},DNS:*.db.example.org"
 # The package's sandbox hides this directory.
 IN_A_HOME = "/home/ops/ssl"
 # A setting that no default of ours has.
@@ -345,15 +346,22 @@ def secure_plaintext(lab: Lab) -> None:
     renews_two_months_later(lab)
 
 
-def issue_old_certificate(name: str, end: float) -> None:
+def issue_old_certificate(name: str, end: float, hosts: str = OLD_HOSTS) -> None:
     """One certificate for all members and both ports, as cfssl's examples have it."""
     (CLIENT / "ca.cnf").write_text(OPENSSL_CA)
-    hosts = f"IP:10.0.0.5,IP:10.0.0.6,IP:10.0.0.7,DNS:{LOAD_BALANCER},DNS:*.db.example.org"
     until = time.strftime("%Y%m%d%H%M%SZ", time.gmtime(end))
     OUTSIDE.run(f"""cd {CLIENT} && touch index && openssl rand -hex 8 >serial &&
         openssl req -new -newkey rsa:2048 -nodes -subj /CN={name} -keyout member.key -out member.csr -addext 'subjectAltName={hosts}' &&
         openssl ca -batch -notext -config ca.cnf -cert ca.crt -keyfile ca.key -in member.csr -out member.crt \
         -startdate 20200101000000Z -enddate {until}""")
+
+
+def with_invalid_hosts() -> str:
+    """The old hosts, and three that cfssl copies from its list. OpenSSL takes an empty name only in DER."""
+    names = (LOAD_BALANCER, "*.db.example.org", "", "*", "10.0.0.0/8")
+    entries = b"".join(bytes([0x87, 4, 10, 0, 0, number]) for number in (5, 6, 7))
+    entries += b"".join(bytes([0x82, len(name)]) + name.encode() for name in names)
+    return f"DER:30{len(entries):02x}{entries.hex()}"
 
 
 def give_old_certificate(host: Machine, directory: str = "/etc/etcd/ssl") -> None:
@@ -512,7 +520,7 @@ def secure_after_expiry(lab: Lab) -> None:
     debian_cluster_with_own_ca(lab)
     db1, db2, db3 = lab.three()
     before, old_tls = identities(lab), lab.tls
-    issue_old_certificate("etcd", time.time() - 3600)
+    issue_old_certificate("etcd", time.time() - 3600, with_invalid_hosts())
     for host in lab.three():
         give_old_certificate(host)
         host.run("systemctl restart --no-block etcd")
@@ -520,6 +528,7 @@ def secure_after_expiry(lab: Lab) -> None:
     require(advised(db1, "certificate", "take-over") == "etcd init", "doctor advises another command")
     printed = db1.play("take-over-with-key", compared=False)
     require(re.search("votes once a majority", printed), f"`etcd init` prints: {printed}")
+    require('not valid: "", "*", "10.0.0.0/8"' in printed, f"`etcd init` does not list the invalid names: {printed}")
     db2.fails("etcd init", "db1 has been taken over already")
     db1.fails("etcd cert transition abort", "old certificates have expired")
     for host in (db2, db3):
