@@ -85,6 +85,7 @@ static COMMANDS: &[&Command] = &[
     &config::SET,
     &config::UNSET,
     &setup_unit::COMMAND,
+    &super::commands::survey::COMMAND,
     &command("discovery", "Runs the discovery service"),
     &Command {
         takes_server_flags: true,

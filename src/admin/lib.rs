@@ -32,4 +32,5 @@ pub mod user_certificate;
 
 pub use commands::cert::GROUP as CERT_COMMANDS;
 pub use machine::settings::is_foreign;
+pub use machine::survey::{Found, Stopped, Survey};
 pub use machine::takeover::saved::Unfinished;

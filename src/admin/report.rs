@@ -1,6 +1,7 @@
 //! The output of a command, as text or as JSON.
 
 use std::fmt::Write as _;
+use std::path::Path;
 
 use serde_json::{Map, Value, json};
 
@@ -14,6 +15,8 @@ use etcd_pki::certs::{Action, Step};
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     text: String,
+    /// The text with `--verbose`.
+    verbose_text: String,
     json: Map<String, Value>,
     warnings: Vec<String>,
     notes: String,
@@ -32,8 +35,40 @@ impl Report {
 
     /// Adds a line to the text output.
     pub(crate) fn say(&mut self, line: impl AsRef<str>) {
+        self.detail(&line);
         // Writing to a string cannot fail.
         let _ = writeln!(self.text, "{}", line.as_ref());
+    }
+
+    /// Adds a line that only `--verbose` shows.
+    pub(crate) fn detail(&mut self, line: impl AsRef<str>) {
+        // Writing to a string cannot fail.
+        let _ = writeln!(self.verbose_text, "{}", line.as_ref());
+    }
+
+    pub(crate) fn with_details(self) -> Self {
+        Self { text: self.verbose_text.clone(), ..self }
+    }
+
+    /// Like [`Self::steps`], but each certificate below `pki_dir` is a detail, as is a file that stays.
+    pub(crate) fn files(&mut self, files: &[Step], pki_dir: &Path) {
+        let before = self.text.clone();
+        self.steps(files);
+        self.text = before;
+        let of_issuer = format!("{}-issuer", pki_dir.display());
+        let changed = files.iter().filter(|file| file.action != Action::Kept);
+        let (certificates, others): (Vec<_>, Vec<_>) = changed.partition(|file| {
+            (file.path.starts_with(pki_dir) || file.path.starts_with(&of_issuer))
+                && !file.path.is_dir()
+        });
+        let are_new = certificates.iter().all(|file| file.action == Action::Made);
+        let verb = if are_new { "Created" } else { "Replaced" };
+        let summary = format!("{verb} certificates in {}.\n", pki_dir.display());
+        self.text.extend((!certificates.is_empty()).then_some(summary));
+        self.text.extend(others.iter().map(|file| match file.path.is_dir() {
+            true => format!("{} has {}.\n", file.path.display(), file.what),
+            false => format!("Wrote {}.\n", file.path.display()),
+        }));
     }
 
     /// Sets a field of the JSON output.

@@ -38,6 +38,8 @@ pub(crate) const ADDRESS: Flag<String> =
         .placeholder("HOST");
 pub(crate) const NOW: Flag<bool> =
     Flag::new("now", "Enable and start etcd.service, and wait until the member is a voter.");
+pub(crate) const VERBOSE: Flag<bool> =
+    Flag::new("verbose", "List each file, and what was done to it.");
 pub(crate) const ENDPOINTS: Flag<Vec<String>> =
     Flag::new("endpoints", "Client URLs of the cluster.")
         .default("https://127.0.0.1:2379")

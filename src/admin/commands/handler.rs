@@ -2,7 +2,7 @@
 
 use crate::cert::context::Context;
 use crate::commands::args::Args;
-use crate::commands::flags::{COMMON, PKI_DIR};
+use crate::commands::flags::{COMMON, PKI_DIR, VERBOSE};
 use crate::daemon::ETCD;
 use crate::error::CommandError;
 use crate::report::Report;
@@ -50,6 +50,9 @@ pub(crate) fn perform_as(
     };
     let context = Context { now: unix_time(), env: env.clone().into_iter().collect() };
     show_exit(&match run(&args, &context) {
+        Ok(report) if args.declares(&VERBOSE) && args.on(&VERBOSE) => {
+            report.with_details().finish(output)
+        }
         Ok(report) => report.finish(output),
         // Only commands that work on certificates have a `--pki-dir`.
         Err(error @ CommandError::Repairable(..)) => match args.layout() {

@@ -1,25 +1,28 @@
 //! `etcd join`: obtains certificates from the issuer and, for a member, joins the cluster.
 
+use std::time::Duration;
+
 use super::{applications, join_client, token_input};
+use crate::cert::context;
 use crate::cert::context::Context;
+use crate::cert::machine_set::Options;
 use crate::commands::args::Args;
+use crate::commands::flags::VERBOSE;
 use crate::commands::flags::{ADDRESS, CONFIG_FILE, KEY_TYPE, NOW, SAN};
 use crate::commands::handler::{command, perform_as};
 use crate::error::CommandError;
-use crate::machine::Machine;
-use crate::machine::member::Member;
-use crate::machine::other_member::Setup;
-use crate::machine::takeover;
+use crate::machine::request::{Action, Request};
+use crate::machine::run;
 use crate::report::Report;
 use crate::user_certificate::Login;
 use etcd_base::args::{Flag, Spec, flags};
+use etcd_base::types::url::Url;
 use etcd_command::Command;
 use etcd_command::guard::{ACCEPT_LOSS, DRY_RUN, YES};
-use etcd_config::MemberFile;
-use etcd_pki::certs::{Layout, Purpose};
+use etcd_pki::certs::Purpose;
 use etcd_pki::issuer::{Role, Token};
 
-flags! { pub(crate) FLAGS + [ADDRESS, NOW, SAN, KEY_TYPE, CONFIG_FILE, DRY_RUN, YES, ACCEPT_LOSS];
+flags! { pub(crate) FLAGS + [ADDRESS, NOW, SAN, KEY_TYPE, CONFIG_FILE, DRY_RUN, YES, ACCEPT_LOSS, VERBOSE];
     TOKEN_FILE: String = "token-file", "Read the token from this file.", placeholder("FILE");
     CLIENT_URL: String = "client-url",
         "Client URLs of the member. Default: this machine's address, port 2379.", placeholder("URL,…");
@@ -83,11 +86,11 @@ If root enrols a client, a timer of the package renews the certificate.",
 join --peer-url https://10.0.0.6:2380 --client-url https://10.0.0.6:2379
 join --pki-dir /etc/patroni/etcd --owner postgres --on-renew 'systemctl reload patroni'",
     flags: ALL_FLAGS,
-    run: Some(|_, parsed, env| perform_as("etcd join", run, parsed, env)),
+    run: Some(|_, parsed, env| perform_as("etcd join", join, parsed, env)),
     ..command("cert join", "[TOKEN] [flags]", "Joins this machine to a cluster as a member or a client")
 };
 
-fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
+fn join(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let token = match token_input::given(args)? {
         Some(token) => token,
         None if args.on(&IF_NEEDED) => return without_token(args, context),
@@ -99,38 +102,52 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
                  application"
                 .to_owned(),
         )),
-        Role::Member => {
-            args.restore_package_directories()?;
-            if let Some(report) = takeover::run(Some(&token), args, context)? {
-                return Ok(report);
-            }
-            refuse_other_member(Some(&token), args, context)?;
-            Member::plan(Some(token), args, context)?.join(args.on(&IF_NEEDED))
-        }
+        Role::Member => as_member(Some(token), args, context),
         Role::Client => join_client::run(&token, args, context),
     }
 }
 
-/// Refuses to make this machine a member beside one that it has already.
-pub(super) fn refuse_other_member(
-    token: Option<&Token>,
+fn as_member(token: Option<Token>, args: &Args, context: &Context) -> Result<Report, CommandError> {
+    let action = Action::Join { if_needed: args.on(&IF_NEEDED) };
+    run::run(&request(action, token, args)?, context)
+}
+
+/// What the flags that `etcd join` and `etcd rejoin` share ask for.
+pub(super) fn request(
+    action: Action,
+    token: Option<Token>,
     args: &Args,
-    context: &Context,
-) -> Result<(), CommandError> {
-    let settings = [
-        ("name", token.map(|token| token.name.as_str())),
-        ("data-dir", args.get(&DATA_DIR)),
-        ("listen-client-urls", args.get(&CLIENT_URL)),
-        ("listen-peer-urls", args.get(&PEER_URL)),
-    ];
-    let flags = settings.iter().filter_map(|(name, value)| Some(format!("--{name}={}", (*value)?)));
-    let setup = Setup {
-        layout: &args.layout()?,
-        file: args.get(&CONFIG_FILE).or(args.get(&CONFIG_OUT)),
-        flags: flags.collect(),
-        alternative: "",
+) -> Result<Request, CommandError> {
+    if args.get(&CONFIG_FILE).is_some() {
+        args.warn_of(&[*CONFIG_OUT], "beside --config-file");
+    }
+    let urls = |flag: &Flag<String>| {
+        let urls = args.get(flag).map(Url::parse_list).transpose();
+        urls.map_err(|error| CommandError::Usage(format!("--{}: {error}", flag.name)))
     };
-    setup.refuse_other_member(context)
+    Ok(Request {
+        action,
+        pki_dir: args.layout()?.dir().to_owned(),
+        file: args.get(&CONFIG_FILE).or(args.get(&CONFIG_OUT)).map(str::to_owned),
+        force: args.on(&FORCE) && token.is_some(),
+        token,
+        token_file: args.get(&TOKEN_FILE).filter(|path| *path != "-").map(Into::into),
+        address: args.address()?.map(str::to_owned),
+        data_dir: args.get(&DATA_DIR).map(context::absolute).transpose()?,
+        client_urls: urls(&CLIENT_URL)?,
+        peer_urls: urls(&PEER_URL)?,
+        encryption_key: args.get(&ENCRYPTION_KEY).map(str::to_owned),
+        key_type: args.key_type()?,
+        certificates: Options { sans: args.sans(&SAN)?, ..Options::default() },
+        now: args.on(&NOW),
+        consent: args.consent()?,
+        timeout: timeout(args)?,
+        ..Request::default()
+    })
+}
+
+pub(super) fn timeout(args: &Args) -> Result<Option<Duration>, CommandError> {
+    args.get(&TIMEOUT).map(|_| args.duration(&TIMEOUT, Duration::ZERO)).transpose()
 }
 
 /// Succeeds if the directory has a member or a client that needs no token.
@@ -143,23 +160,7 @@ fn without_token(args: &Args, context: &Context) -> Result<Report, CommandError>
     let is_application = applications::is_requested(args);
     if args.on(&NOW) || (is_member && !is_application) {
         args.warn_of(applications::FLAGS, "on a member");
-        let file = args.get(&CONFIG_FILE).or(args.get(&CONFIG_OUT));
-        refuse_other_member(None, args, context)?;
-        let machine = Machine::find(args.layout()?, file, context)?;
-        return Member::plan_on(machine, None, args, context)?.join(true);
+        return as_member(None, args, context);
     }
     join_client::without_token(login, &layout, args, context)
-}
-
-/// Says so if the directory is that of a member of a cluster with others.
-pub(crate) fn member_of_others(layout: &Layout) -> Option<String> {
-    let file = MemberFile::read(&layout.member_file()).ok()??;
-    let is_needed = file.members.len() > 1 && layout.pair(Purpose::Peer, "").key.exists();
-    is_needed.then(|| {
-        format!(
-            "the member {} and its backups need the CA that is installed now. Choose another \
-             --pki-dir for the client's certificate.",
-            file.name
-        )
-    })
 }

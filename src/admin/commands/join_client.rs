@@ -2,7 +2,7 @@
 
 use super::applications;
 use super::join::{
-    CLIENT_URL, CONFIG_OUT, DATA_DIR, ENCRYPTION_KEY, FORCE, IF_NEEDED, PEER_URL, member_of_others,
+    CLIENT_URL, CONFIG_OUT, DATA_DIR, ENCRYPTION_KEY, FORCE, IF_NEEDED, PEER_URL, timeout,
 };
 use crate::cert::context::{self, Context};
 use crate::cert::role;
@@ -11,8 +11,10 @@ use crate::commands::flags::{ADDRESS, CONFIG_FILE, NOW, SAN};
 use crate::error::CommandError;
 use crate::machine::applications::{Registration, Request};
 use crate::machine::client_renewal::ClientRenewal;
-use crate::machine::enrolment::{Enrolment, NewKeys, Root, other_root};
+use crate::machine::enrolment::{Enrolment, NewKeys, other_root};
 use crate::machine::joined::{Joined, certificate_problem, kept};
+use crate::machine::member_of_others;
+use crate::machine::survey::Root;
 use crate::report::Report;
 use crate::user_certificate::Login;
 use etcd_base::types::url::Url;
@@ -80,7 +82,8 @@ pub(super) fn run(token: &Token, args: &Args, context: &Context) -> Result<Repor
     let registration = prepare(&token.name, &layout, applications::request(args)?.as_ref())?;
     let wanted = [(Purpose::Client, Vec::new())];
     let keys = NewKeys { force, key_type: args.key_type()? };
-    let enrolment = Enrolment::request(token, &layout, &wanted, keys, None, args, context)?;
+    let enrolment =
+        Enrolment::request(token, &layout, &wanted, keys, None, timeout(args)?, context)?;
     if enrolment.leaves_ca && !force {
         return Err(other_root(&layout, harm.as_deref()));
     }
@@ -99,7 +102,12 @@ fn client_problem(
     args: &Args,
     context: &Context,
 ) -> Result<Option<String>, CommandError> {
-    certificate_problem(layout, &[(layout.pair(Purpose::Client, name), Vec::new())], args, context)
+    certificate_problem(
+        layout,
+        &[(layout.pair(Purpose::Client, name), Vec::new())],
+        args.key_type()?,
+        context,
+    )
 }
 
 /// Leaves the certificate of a client that has joined before, and applies the application's flags.
@@ -154,7 +162,7 @@ fn complete_client(
         None => ClientRenewal::of(&login.name, layout, is_in_home, context)
             .arrange(&mut steps, &mut report),
     };
-    report.steps(&steps);
+    report.files(&steps, layout.dir());
     report_client(login, layout, &mut report);
     let trial = role::trial_command(role::in_file(&login.files(layout).certificate));
     if is_in_home {

@@ -15,5 +15,6 @@ pub(crate) mod prepare;
 pub(crate) mod recover;
 pub(crate) mod rejoin;
 pub(crate) mod setup_unit;
+pub(crate) mod survey;
 pub(crate) mod token_input;
 mod values;

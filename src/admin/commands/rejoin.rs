@@ -1,14 +1,14 @@
 //! `etcd rejoin`: repairs this machine's member.
 
-use super::join::{FLAGS, refuse_other_member};
+use super::join::{ENCRYPTION_KEY, FLAGS, FORCE, request};
 use super::token_input;
-use crate::cert::context::{self, Context};
+use crate::cert::context::Context;
 use crate::commands::args::Args;
 use crate::commands::flags::{CONFIG_FILE, KEY_TYPE};
 use crate::commands::handler::{command, perform_as};
 use crate::error::CommandError;
-use crate::machine::member::Member;
-use crate::machine::takeover::saved;
+use crate::machine::request::{Action, Request};
+use crate::machine::run;
 use crate::report::Report;
 use etcd_command::Command;
 use etcd_pki::issuer::Role;
@@ -43,11 +43,11 @@ rejoin --config-file /etc/etcd.yml
 rejoin -",
     takes_server_flags: true,
     flags: FLAGS,
-    run: Some(|_, parsed, env| perform_as("etcd rejoin", run, parsed, env)),
+    run: Some(|_, parsed, env| perform_as("etcd rejoin", rejoin, parsed, env)),
     ..command("rejoin", "[TOKEN] [flags]", "Repairs this member, and brings it back into its cluster")
 };
 
-fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
+fn rejoin(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let token = token_input::given(args)?;
     if token.as_ref().is_some_and(|token| token.role != Role::Member) {
         return Err(CommandError::Usage(
@@ -67,14 +67,17 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
         None if args.get(&CONFIG_FILE).is_none() => drop(args.readable_layout()?),
         _ => {}
     }
-    if context::is_default_dir(&args.layout()?)
-        && let Some((command, _)) = saved::Unfinished::find()
-    {
-        return Err(command.error());
+    if token.is_none() && args.on(&FORCE) {
+        return Err(CommandError::Usage(
+            "--force takes this machine out of its current cluster, and needs a token from the \
+             cluster that you want to join; add `-` to enter the token"
+                .to_owned(),
+        ));
     }
-    if token.is_some() {
-        args.restore_package_directories()?;
-        refuse_other_member(token.as_ref(), args, context)?;
+    let mut server_flags = args.server_flags();
+    // Without a token, `--encryption-key` is one of the server's flags, even if it is the only one.
+    if token.is_none() && server_flags.is_empty() {
+        server_flags.extend(args.get(&ENCRYPTION_KEY).map(|key| format!("--encryption-key={key}")));
     }
-    Member::plan(token, args, context)?.rejoin()
+    run::run(&Request { server_flags, ..request(Action::Rejoin, token, args)? }, context)
 }

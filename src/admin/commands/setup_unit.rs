@@ -4,6 +4,7 @@ use crate::cert::context::Context;
 use crate::commands::args::Args;
 use crate::commands::handler::{command, perform_as};
 use crate::error::CommandError;
+use crate::machine::survey::{Sight, Survey};
 use crate::machine::systemctl;
 use crate::report::Report;
 use etcd_base::telemetry::logging::log_about_unit;
@@ -16,7 +17,8 @@ pub(crate) static COMMAND: Command = Command {
     description: "\
 etcd-setup@.service runs this as root before each start of a service of the package. It creates
 the package's directories and gives them to the user of UNIT, and lets that user know the unit's
-settings. It closes a file with the secrets of a backup service to other users. If the sandbox, an
+settings. It records the machine's other members, which etcd.service cannot see from its sandbox.
+It closes a file with the secrets of a backup service to other users. If the sandbox, an
 owner or a mode denies UNIT a path or a port, the command writes the cause and the cure to the
 journal of UNIT. If UNIT is running, the command does nothing.",
     hidden: true,
@@ -26,7 +28,7 @@ journal of UNIT. If UNIT is running, the command does nothing.",
     ..command("config setup", "UNIT [flags]", "Prepares the directories of a packaged service")
 };
 
-fn run(args: &Args, _: &Context) -> Result<Report, CommandError> {
+fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let [unit] = args.rest.as_slice() else {
         return Err(CommandError::Usage("name one unit, such as etcd.service".to_owned()));
     };
@@ -43,7 +45,10 @@ fn run(args: &Args, _: &Context) -> Result<Report, CommandError> {
     let mut errors: Vec<_> = user.iter().flat_map(|user| prepare_directories(unit, user)).collect();
     let installation = Installation::of_found(&service).map_err(CommandError::Failed)?;
     // The member's own files are read by commands of other users.
-    if unit != "etcd.service" {
+    if unit == "etcd.service" {
+        let recorded = Survey::for_package(Sight::Whole, context).and_then(|it| it.record(&[]));
+        errors.extend(recorded.err().map(|error| error.message()));
+    } else {
         errors.extend(installation.close_secret_files());
     }
     let denial = installation.denial().map(|denial| denial.to_string());

@@ -48,22 +48,23 @@ impl Original {
         Ok((is_running && !serves_here()).then_some(original))
     }
 
-    pub(super) fn refusal(&self, machine: &Machine) -> CommandError {
+    pub(super) fn refusal(&self, machine: &Machine) -> String {
         let Self { name, urls } = self;
         let dir = machine.layout.dir();
         let create = CertTask::CreateMemberToken { name: "NAME", can_issue: false, standby: false };
-        CommandError::Failed(format!(
+        format!(
             "nothing was changed, because this machine is a clone of {name}, which is running at \
              {urls}. The clone has {name}'s data and private keys. To make the clone a new member, \
              run {} with a new name on a member that has the CA keys, and then `{}` on this machine",
             create.elsewhere(dir),
             CertTask::JoinAnew { now: machine.is_managed() }.command(dir)
-        ))
+        )
     }
 }
 
 pub(super) fn refuse(machine: &Machine, config: &Config) -> Result<(), CommandError> {
-    Original::of(machine, config)?.map_or(Ok(()), |original| Err(original.refusal(machine)))
+    Original::of(machine, config)?
+        .map_or(Ok(()), |original| Err(CommandError::Failed(original.refusal(machine))))
 }
 
 fn is_elsewhere(url: &Url) -> bool {

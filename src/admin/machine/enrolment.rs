@@ -7,10 +7,8 @@ use std::time::Duration;
 use super::joined::{Joined, how_to_rejoin};
 use super::waiting::call_issuer;
 use crate::cert::context::{self, Context};
-use crate::commands::args::Args;
 use crate::error::CommandError;
 use etcd_base::files::Resolved;
-use etcd_base::types::hash::sha256;
 use etcd_base::types::hex::hex;
 use etcd_base::types::pki_files::JOINING;
 use etcd_net::transport::random;
@@ -35,7 +33,7 @@ pub(crate) struct NewKeys {
 /// A redeemed token.
 pub(crate) struct Enrolment<'a> {
     token: &'a Token,
-    layout: &'a Layout,
+    layout: Layout,
     requests: Vec<CertificateRequest>,
     owner: Option<Owner>,
     pub(crate) enrolled: Enrolled,
@@ -49,11 +47,11 @@ impl<'a> Enrolment<'a> {
     /// a replacement, and if they have another type than the requested one.
     pub(crate) fn request(
         token: &'a Token,
-        layout: &'a Layout,
+        layout: &Layout,
         wanted: &[(Purpose, Vec<String>)],
         NewKeys { force, key_type }: NewKeys,
         applicant: Option<&Applicant>,
-        args: &Args,
+        timeout: Option<Duration>,
         context: &Context,
     ) -> Result<Self, CommandError> {
         let roots = certificates_in(&layout.root());
@@ -93,7 +91,7 @@ impl<'a> Enrolment<'a> {
         let client = EnrolClient::of(&IssuerAddress::of(token));
         let enrol =
             async || client.enrol(token, &requests, applicant.cloned(), nonce.clone()).await;
-        let enrolled = match context::block_on(call_issuer(token, args, enrol))?? {
+        let enrolled = match context::block_on(call_issuer(token, timeout, enrol))? {
             Err(IssuerError::Unreachable(reason) | IssuerError::Later(reason))
                 if token.prepared.is_some() =>
             {
@@ -139,15 +137,15 @@ impl<'a> Enrolment<'a> {
                 || chain.iter().any(|one| one.is_signed_by(root))
         };
         let leaves_ca = layout.root().exists() && !roots.iter().any(is_known);
-        Ok(Self { token, layout, requests, owner, enrolled, leaves_ca })
+        Ok(Self { token, layout: layout.clone(), requests, owner, enrolled, leaves_ca })
     }
 
     /// Writes the certificates, and the CA keys if they were sent too.
     pub(crate) fn install(&self, context: &Context) -> Result<Vec<Step>, CommandError> {
         let mut steps = Vec::new();
         if self.leaves_ca {
-            Joined::forget(self.layout)?;
-            steps.extend(set_cas_aside(self.layout, context.now)?);
+            Joined::forget(&self.layout)?;
+            steps.extend(set_cas_aside(&self.layout, context.now)?);
         }
         // The CAs come first: without an issuer's directory, they share the files of trusted CAs.
         let layout = Layout::of(self.layout.dir());
@@ -192,7 +190,7 @@ impl<'a> Enrolment<'a> {
     }
 
     fn write_certificates(&self) -> Result<Vec<Step>, CommandError> {
-        let layout = self.layout;
+        let layout = &self.layout;
         let trust = &self.enrolled.trust;
         let owner = self.owner;
         let issuer = self.issuers()?.to_text();
@@ -254,7 +252,7 @@ impl<'a> Enrolment<'a> {
         }
         // A prepared machine has yet to wait for the others.
         if self.token.prepared.is_none() {
-            Joined::add(self.layout, self.token)?;
+            Joined::add(&self.layout, self.token)?;
         }
         Ok(())
     }
@@ -266,32 +264,6 @@ pub(super) fn pending_keys(key: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(etcd_base::files::parent(key)).into_iter().flatten().flatten();
     let pending = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(&name));
     pending.map(|entry| entry.path()).collect()
-}
-
-/// How the root of a token relates to the one in a certificate directory.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Root {
-    Missing,
-    Same,
-    /// The machine may only have missed a rotation, which the issuer's response will show.
-    MaybeRotated,
-    Other,
-}
-
-impl Root {
-    pub(crate) fn of(token: &Token, layout: &Layout) -> Self {
-        if !layout.root().exists() {
-            Self::Missing
-        } else if certificates_in(&layout.root()).iter().any(|it| sha256(&it.spki) == token.root) {
-            Self::Same
-        } else if layout.issuer().is_file()
-            && (!layout.has_ca() || crate::commands::join::member_of_others(layout).is_some())
-        {
-            Self::MaybeRotated
-        } else {
-            Self::Other
-        }
-    }
 }
 
 /// `harm` says why the present CA is needed, if it is.

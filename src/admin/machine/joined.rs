@@ -7,12 +7,12 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use crate::cert::context::{self, Context};
-use crate::commands::args::Args;
 use crate::error::CommandError;
 use crate::report::Report;
 use etcd_base::types::transition;
 use etcd_base::types::url::Url;
 use etcd_installation::CertTask;
+use etcd_pki::certs::KeyType;
 use etcd_pki::certs::{
     Action, Cas, CertError, Files, Layout, Owner, Present, Reason, RevocationList, Step,
     TrustState, Verdict, Wanted, read_json, remove_file, remove_tree, verdict, write_json,
@@ -21,9 +21,9 @@ use etcd_pki::issuer::{IssuerAddress, Role, Token, follow};
 use etcd_proto::enrol::{FollowAnswer, FollowRequest};
 
 /// `joined.json`: the IDs of the tokens whose join has finished in a certificate directory.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Joined {
-    tokens: BTreeSet<String>,
+    pub(super) tokens: BTreeSet<String>,
 }
 
 impl Joined {
@@ -77,7 +77,7 @@ pub(crate) async fn responding(address: &IssuerAddress) -> Vec<(Url, FollowAnswe
 pub(crate) fn certificate_problem(
     layout: &Layout,
     wanted: &[(Files, Vec<String>)],
-    args: &Args,
+    key_type: Option<KeyType>,
     context: &Context,
 ) -> Result<Option<String>, CommandError> {
     if let Some(path) = [layout.root(), layout.issuer()].iter().find(|path| !path.exists()) {
@@ -93,7 +93,6 @@ pub(crate) fn certificate_problem(
             trust.revoked.extend(lists.iter().flat_map(RevocationList::serials));
         }
     }
-    let key_type = args.key_type()?;
     for (files, hosts) in wanted {
         let wanted = Wanted::hosts(hosts.clone());
         if let Verdict::Replace(reason) =

@@ -8,6 +8,8 @@ pub(crate) mod change;
 pub(crate) mod client_renewal;
 mod clone;
 pub(crate) mod enrolment;
+mod first_member;
+pub(crate) mod first_start;
 pub(crate) mod joined;
 pub(crate) mod key_files;
 pub(crate) mod leave;
@@ -15,14 +17,18 @@ pub(crate) mod local_member;
 pub(crate) mod master_key;
 pub(crate) mod member;
 pub(crate) mod new_cluster;
-pub(crate) mod other_member;
+pub(crate) mod plan;
 pub(crate) mod policy;
 pub(crate) mod prepare;
 pub(crate) mod problems;
 #[cfg(feature = "tools")]
 pub(crate) mod recovery;
+pub(crate) mod request;
+pub(crate) mod run;
 pub(crate) mod settings;
 pub(crate) mod shadowed;
+mod start_guard;
+pub(crate) mod survey;
 pub(crate) mod systemctl;
 pub(crate) mod takeover;
 pub(crate) mod voters;
@@ -39,9 +45,9 @@ use crate::error::CommandError;
 use etcd_base::files::{Access, Replacement, parent, replace};
 use etcd_cluster::startup::stored_identity;
 use etcd_config::stack::Layer;
-use etcd_config::{Config, Launch, Loaded};
+use etcd_config::{Config, Launch, Loaded, MemberFile};
 use etcd_installation::{Advice, Certificates, Change, Edit, Installation, Syntax};
-use etcd_pki::certs::{Action, CertError, Layout, Side, Step, read};
+use etcd_pki::certs::{Action, CertError, Layout, Purpose, Side, Step, read};
 use settings::{DATA_DIR, INITIAL_CLUSTER, NEAR_QUOTA, STANDBY, Settings};
 
 pub(crate) struct Machine {
@@ -53,6 +59,8 @@ pub(crate) struct Machine {
     pub(crate) installation: Installation,
     /// Whether the operator keeps the settings and certificates, so that none of ours are added.
     pub(crate) is_foreign: bool,
+    /// Whether `installation` leaves `file` out, because that is to be set aside.
+    has_invalid_file: bool,
 }
 
 /// `None` if `etcd.service` is not installed.
@@ -102,7 +110,7 @@ impl Machine {
 
     fn new(layout: Layout, file: PathBuf, installation: Installation) -> Self {
         let is_service = installation.unit().is_some();
-        Self { layout, file, is_service, installation, is_foreign: false }
+        Self { layout, file, is_service, installation, is_foreign: false, has_invalid_file: false }
     }
 
     /// A member that exists, however it is installed. The first of these describes it: the server's
@@ -154,22 +162,44 @@ impl Machine {
     }
 
     /// Like [`Self::find`], for a command that writes the file. With `force`, a file with which no
-    /// server would start is set aside.
+    /// server would start counts as missing.
     pub(crate) fn to_configure(
         layout: Layout,
         given: Option<&str>,
         force: bool,
         context: &Context,
     ) -> Result<Self, CommandError> {
-        let machine = Self::find(layout, given, context)?;
+        let mut machine = Self::find(layout, given, context)?;
         settings::check(&machine.file, force)?;
-        if !force || !machine.file.exists() || machine.config().is_ok() {
-            return Ok(machine);
+        if force && machine.file.exists() && machine.config().is_err() {
+            machine.has_invalid_file = true;
+            machine.installation.launch.args.push(file_flag("/dev/null".as_ref()).into());
         }
-        let aside = machine.file.with_extension(format!("replaced-{}", context.now.as_secs()));
-        std::fs::rename(&machine.file, &aside).map_err(|error| cannot_write(&aside, &error))?;
-        eprintln!("{} is not valid, and was moved to {}", machine.file.display(), aside.display());
-        Self::find(machine.layout, given, context)
+        Ok(machine)
+    }
+
+    /// The member as the process before its start sees it, whose user may not read the unit's files.
+    fn starting(layout: Layout, launch: Launch) -> Self {
+        Self {
+            is_service: true,
+            ..Self::new(layout, PathBuf::new(), Installation::by_hand(launch))
+        }
+    }
+
+    fn has_file(&self) -> bool {
+        !self.has_invalid_file && self.file.exists()
+    }
+
+    fn invalid_file(&self) -> Option<PathBuf> {
+        self.has_invalid_file.then(|| self.file.clone())
+    }
+
+    fn set_file_aside(&mut self, context: &Context) -> Result<(), CommandError> {
+        let aside = self.file.with_extension(format!("replaced-{}", context.now.as_secs()));
+        std::fs::rename(&self.file, &aside).map_err(|error| cannot_write(&aside, &error))?;
+        eprintln!("{} is not valid, and was moved to {}", self.file.display(), aside.display());
+        *self = Self::find(self.layout.clone(), self.file.to_str(), context)?;
+        Ok(())
     }
 
     fn load(&self) -> Result<Loaded, CommandError> {
@@ -193,7 +223,7 @@ impl Machine {
     /// Whether a store in the present data directory can be this member's. Otherwise that directory
     /// is only the default below wherever the command was run.
     pub(crate) fn is_set_up(&self) -> bool {
-        self.is_service || self.is_foreign || self.file.exists()
+        self.is_service || self.is_foreign || self.has_file()
     }
 
     /// Sets the data directory for the member `name`. One that is configured or holds a store stays.
@@ -311,7 +341,7 @@ impl Machine {
         let mut overridden = changed.clone();
         overridden.retain(|key| self.is_service && overriding.iter().any(|it| it.name == *key));
         let mut files = self.edits_in_place(settings, &overridden)?;
-        let existing = read(&self.file)?.unwrap_or_default();
+        let existing = read(&self.file)?.filter(|_| !self.has_invalid_file).unwrap_or_default();
         let merged = settings.merge(&existing, &changed, &self.layout, tls, command);
         let text = merged.map_err(|error| {
             CommandError::Failed(format!(
@@ -387,7 +417,28 @@ impl Machine {
 
 /// Whether the words of a command line have this flag.
 pub(crate) fn names(words: &[String], flag: &str) -> bool {
-    words.iter().any(|word| word.trim_start_matches('-').split('=').next() == Some(flag))
+    let mut flags = words.iter().filter(|word| word.starts_with('-'));
+    flags.any(|word| word.trim_start_matches('-').split('=').next() == Some(flag))
+}
+
+/// Says so if the directory is that of a member of a cluster with others.
+pub(crate) fn member_of_others(layout: &Layout) -> Option<String> {
+    let file = MemberFile::read(&layout.member_file()).ok()??;
+    let is_needed = file.members.len() > 1 && layout.pair(Purpose::Peer, "").key.exists();
+    is_needed.then(|| {
+        format!(
+            "the member {} and its backups need the CA that is installed now. Choose another \
+             --pki-dir for the client's certificate.",
+            file.name
+        )
+    })
+}
+
+/// A process shows only the ID of its user.
+fn user_name(user: &str) -> String {
+    let known = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
+    let named = known.lines().find(|line| line.split(':').nth(2) == Some(user));
+    named.and_then(|line| line.split(':').next()).unwrap_or(user).to_owned()
 }
 
 fn names_data_dir(config: &Config) -> bool {

@@ -41,7 +41,7 @@ fn urls_of(config: &Config, side: Side) -> [(&'static str, &[Url]); 2] {
     }
 }
 
-fn join(urls: &[Url]) -> String {
+pub(super) fn join(urls: &[Url]) -> String {
     urls.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
 

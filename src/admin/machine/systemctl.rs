@@ -31,6 +31,10 @@ pub(crate) fn disable_command(unit: &str) -> String {
     format!("systemctl disable --now {}", shell_word(unit))
 }
 
+pub(crate) fn start_command(unit: &str) -> String {
+    format!("systemctl start {}", shell_word(unit))
+}
+
 pub(crate) fn run(program: &str, words: &[&str]) -> Result<String, CommandError> {
     run_judged(program, words, |output| output.status.success())
 }

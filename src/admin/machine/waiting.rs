@@ -2,9 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use crate::commands::args::Args;
-use crate::commands::join::TIMEOUT;
-use crate::error::CommandError;
 use etcd_pki::issuer::{IssuerError, Token};
 
 /// For each step: reaching the issuer, the admission, and the promotion.
@@ -20,9 +17,9 @@ pub(super) struct Waiting {
 
 impl Waiting {
     /// `what` continues "waiting for".
-    pub(super) fn begin(what: &'static str, args: &Args) -> Result<Self, CommandError> {
-        let timeout = args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
-        Ok(Self { timeout, since: Instant::now(), what, last_reason: String::new() })
+    pub(super) fn begin(what: &'static str, timeout: Option<Duration>) -> Self {
+        let timeout = timeout.unwrap_or(DEFAULT_TIMEOUT);
+        Self { timeout, since: Instant::now(), what, last_reason: String::new() }
     }
 
     /// Pauses before another attempt; `false` once the time is up.
@@ -43,18 +40,18 @@ impl Waiting {
 /// so that a person at a terminal learns of a closed port at once.
 pub(super) async fn call_issuer<T>(
     token: &Token,
-    args: &Args,
+    timeout: Option<Duration>,
     call: impl AsyncFn() -> Result<T, IssuerError>,
-) -> Result<Result<T, IssuerError>, CommandError> {
-    let waits = token.prepared.is_some() || args.get(&TIMEOUT).is_some();
-    let mut waiting = Waiting::begin("the issuer", args)?;
+) -> Result<T, IssuerError> {
+    let waits = token.prepared.is_some() || timeout.is_some();
+    let mut waiting = Waiting::begin("the issuer", timeout);
     loop {
         let response = call().await;
         let Err(IssuerError::Unreachable(reason) | IssuerError::Later(reason)) = &response else {
-            return Ok(response);
+            return response;
         };
         if !waits || !waiting.pause(reason).await {
-            return Ok(response);
+            return response;
         }
     }
 }

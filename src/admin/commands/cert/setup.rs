@@ -1,18 +1,20 @@
 //! `etcd cert setup`: the work on certificates that needs root, before each start of the service.
 
 use crate::cert::context::Context;
+use crate::cert::context::is_default_dir;
 use crate::cert::copied_ca;
 use crate::cert::machine_set;
+use crate::cert::machine_set::Options;
 use crate::cert::renewal::renew_expired;
 use crate::cert::revocation::merge_revocations;
 use crate::commands::args::Args;
 use crate::commands::handler::{command, perform};
-use crate::commands::init;
 use crate::error::CommandError;
 use crate::machine;
+use crate::machine::first_start;
+use crate::machine::survey::{Sight, Survey};
 use crate::report::Report;
 use etcd_command::Command;
-use etcd_command::go_flags::parse;
 use etcd_installation::starts_server;
 use etcd_pki::certs::Lifetimes;
 use etcd_pki::certs::{Layout, Pki, separate_cas};
@@ -68,6 +70,13 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
     let layout = Layout::of(&dir);
     Addresses::of_member(&config).write(&layout)?;
     if config.pki_dir.as_ref() == Some(&dir) {
+        // The service's own first command fails with this reason.
+        if is_default_dir(&layout)
+            && let Err(error) = Survey::for_package(Sight::Sandbox, context)?.check_start()
+        {
+            report.warn(error.message());
+            return Ok(report);
+        }
         if copied_ca::is_copied(&layout) && !may_hold_data(&config.member.data_dir) {
             let pki = Pki::open(layout.clone(), context.now)?;
             if copied_ca::is_replaceable(&pki)? {
@@ -75,8 +84,7 @@ fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
                 report.say(copied_ca::REPLACED);
             }
         }
-        let defaults = Args::from(parse(&init::COMMAND, &[]).map_err(CommandError::Usage)?);
-        init::first_start::prepare(&config, &defaults, context, &mut report)?;
+        first_start::prepare(&config, &Options::default(), None, context, &mut report)?;
     }
     match layout.has_ca().then(|| Pki::open(layout, context.now)) {
         None => {}

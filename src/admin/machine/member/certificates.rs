@@ -3,13 +3,11 @@
 use super::Member;
 use crate::cert::context::{self, Context};
 use crate::cert::renewal::renew_expired;
-use crate::commands::flags::SAN;
 use crate::error::CommandError;
 use crate::machine::Machine;
 use crate::report::Report;
 use etcd_base::types::url::Url;
 use etcd_cluster::renewal;
-use etcd_command::guard::DRY_RUN;
 use etcd_config::Config;
 use etcd_installation::{CertTask, Certificates};
 use etcd_pki::certs::{
@@ -21,7 +19,7 @@ use etcd_pki::issuer::{IssuerAddress, Token};
 impl Member<'_> {
     /// The hosts that the server's and the peer certificate must name.
     pub(super) fn hosts(&self) -> Result<[(Purpose, Vec<String>); 2], CommandError> {
-        Ok(hosts_of(&self.wanted()?, &self.args.sans(&SAN)?))
+        Ok(hosts_of(&self.wanted()?, &self.request.certificates.sans))
     }
 
     /// The hosts of the URLs, and all other names under which this machine is known.
@@ -48,16 +46,16 @@ impl Member<'_> {
     }
 
     /// Returns the changes, which a dry run does not make.
-    pub(super) fn renew_locally(&mut self) -> Result<Vec<String>, CommandError> {
+    pub(super) fn renew_locally(&mut self, is_dry_run: bool) -> Result<Vec<String>, CommandError> {
         let renewal = LocalRenewal {
             machine: &self.machine,
             present: &self.present,
             hosts: self.hosts()?,
             context: self.context,
-            is_dry_run: self.args.on(&DRY_RUN),
+            is_dry_run,
         };
         let renewed = renewal.run(&mut self.report)?;
-        self.steps.extend(renewed.steps);
+        self.files.extend(renewed.steps);
         Ok(renewed.changes)
     }
 }

@@ -7,14 +7,11 @@ use super::Member;
 use super::prepared::check_expiry;
 use crate::cert::context;
 use crate::cert::machine_set::{self, Options};
-use crate::commands::flags::NOW;
-use crate::commands::join::TIMEOUT;
 use crate::error::CommandError;
 use crate::machine::joined::{how_to_rejoin, responding};
+use crate::machine::run::examined;
 use crate::machine::settings::{INITIAL_CLUSTER, INITIAL_STATE, NEAR_QUOTA};
-use crate::machine::systemctl;
-use crate::machine::waiting::{DEFAULT_TIMEOUT, Waiting};
-use crate::report::Report;
+use crate::machine::waiting::Waiting;
 use etcd_base::tasks::Supervisor;
 use etcd_base::types::clock::unix_time;
 use etcd_pki::certs::{Layout, Pki};
@@ -23,33 +20,30 @@ use etcd_pki::issuer::{FirstToken, IssuerAddress, RollCall, Token};
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Member<'_> {
-    pub(super) fn bootstrap(
-        mut self,
-        token: &Token,
-        first: FirstToken<'_>,
-    ) -> Result<Report, CommandError> {
-        let key_type = self.args.key_type()?;
-        let options = Options { issuers: token.issuers.clone(), ..Options::default() };
+    pub(super) fn call_the_roll(&self) -> Result<(), CommandError> {
+        let token = examined(self.first_token.as_ref())?;
+        let first = examined(FirstToken::of(token))?;
         context::block_on(async {
             let supervisor = Supervisor::new();
             let outcome = self.await_others(token, first, &supervisor).await;
             supervisor.shutdown(SHUTDOWN_TIMEOUT).await;
             outcome
-        })??;
-        if self.machine.is_managed() {
-            systemctl::stop()?;
-        }
+        })?
+    }
 
+    /// Installs the CAs, creates the certificates, and makes the settings those of a new cluster.
+    pub(super) fn bootstrap(&mut self) -> Result<(), CommandError> {
+        let token = examined(self.first_token.as_ref())?;
+        let first = examined(FirstToken::of(token))?;
+        let options = Options { issuers: token.issuers.clone(), ..Options::default() };
         let now = unix_time();
-        self.steps.extend(first.install(&self.machine.layout, now)?);
+        self.files.extend(first.install(&self.machine.layout, now)?);
         let config = self.wanted()?;
         let mut pki = Pki::open(Layout::of(self.machine.layout.dir()), now)?;
-        pki.set_key_type(key_type);
+        pki.set_key_type(self.request.key_type);
         let made = machine_set::make(&pki, &config, &options, true, &mut self.report)?;
-        self.steps.extend(made);
+        self.files.extend(made);
         machine_set::mark_as_member(&pki, &config)?;
-        // The units need the lock.
-        drop(pki);
 
         let urls = config.member.initial_advertise_peer_urls.iter();
         let alone: Vec<String> = urls.map(|url| format!("{}={url}", token.name)).collect();
@@ -58,24 +52,19 @@ impl Member<'_> {
         if !self.machine.sets(NEAR_QUOTA)? {
             self.settings.set(NEAR_QUOTA, "true");
         }
-        self.write_settings()?;
         self.lines.push(
             "None of the machines listed in `etcd prepare` has data, so this machine is \
              bootstrapping the cluster."
                 .to_owned(),
         );
-        if self.args.on(&NOW) {
-            systemctl::start()?;
-            let timeout = self.args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
-            self.await_voter(timeout)?;
-        } else if !self.machine.is_service {
+        if !self.machine.is_service {
             self.lines.push(
                 "The other machines are waiting for etcd and the issuer (`etcd cert serve`) to \
                  start here."
                     .to_owned(),
             );
         }
-        Ok(self.finish())
+        Ok(())
     }
 
     async fn await_others(
@@ -88,7 +77,7 @@ impl Member<'_> {
         let roll_call = RollCall::start(first, layout, supervisor).await.map_err(|error| {
             CommandError::Failed(format!("cannot listen for the other machines: {error}"))
         })?;
-        let mut waiting = Waiting::begin("the other machines", self.args)?;
+        let mut waiting = Waiting::begin("the other machines", self.request.timeout);
         loop {
             check_no_cluster(token, first, layout).await?;
             check_expiry(token, layout)?;

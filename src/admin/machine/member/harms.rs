@@ -3,10 +3,11 @@
 use super::{Member, sole_store};
 use crate::cert::context;
 use crate::error::CommandError;
+use crate::machine::plan::facts::Loss;
 use crate::machine::voters::{Voters, member_file, names};
 use etcd_base::types::url::Url;
 use etcd_cluster::startup::{is_sole_member, peer_credentials, standings, stored_identity};
-use etcd_command::guard::{Harm, Plan};
+use etcd_command::guard::Harm;
 use etcd_config::Config;
 use etcd_installation::{Advice, CertTask};
 use etcd_lifecycle::origin::Origin;
@@ -15,22 +16,9 @@ use etcd_pki::certs::{Present, Purpose, Reason, Verdict, Wanted, verdict};
 use etcd_pki::issuer::Token;
 use etcd_storage::datadir::{inspect, may_hold_data};
 
-/// What this machine's cluster would lose with it: a vote, or its only store.
-pub(super) struct Loss {
-    pub(super) harm: Harm,
-    /// Whether it votes in a cluster that has a quorum.
-    pub(super) is_live: bool,
-    /// The state of the cluster, and the safe next step.
-    pub(super) explanation: String,
-}
-
 impl Loss {
     fn unseen(harm: Harm, explanation: String) -> Self {
         Self { harm, is_live: false, explanation }
-    }
-
-    pub(super) fn add_to(&self, plan: &mut Plan) {
-        plan.harm(self.harm, self.harm.with_consent(&self.explanation));
     }
 }
 

@@ -1,4 +1,5 @@
-//! Makes this machine a member, or a member again: the steps of `etcd join` and `etcd rejoin`.
+//! Makes this machine a member, or a member again: answers what the plans of `etcd join` and
+//! `etcd rejoin` ask, and carries out their steps.
 
 pub(super) mod certificates;
 mod first;
@@ -8,99 +9,69 @@ mod prepared;
 mod registration;
 mod repair;
 mod repeated;
-mod sole_store;
+pub(super) mod sole_store;
 mod spent_token;
+mod steps;
+mod summary;
 
-use super::clone::{self, Original};
-use super::enrolment::{Enrolment, NewKeys, Root, other_root};
-use crate::cert::context::{self, Context};
-use crate::commands::args::Args;
-use crate::commands::flags::CONFIG_FILE;
-use crate::commands::flags::{NOW, SAN};
-use crate::commands::join::{
-    CLIENT_URL, CONFIG_OUT, DATA_DIR, FORCE, PEER_URL, TIMEOUT, member_of_others,
-};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::clone::Original;
+use super::enrolment::Enrolment;
+use super::plan::facts::{Answers, Installed, MemberQuestion};
+use super::plan::member::Way;
+use super::policy::Adoption;
+use super::request::{Action, Request};
+use super::run::examined;
+use super::settings::{DATA_DIR, INITIAL_CLUSTER, NAME, Settings, is_foreign};
+use super::waiting::DEFAULT_TIMEOUT;
+use super::{Machine, member_of_others};
+use crate::cert::context::Context;
 use crate::error::CommandError;
-use crate::machine::Machine;
-use crate::machine::joined::how_to_rejoin;
-use crate::machine::policy::Adoption;
-use crate::machine::settings::{
-    self, INITIAL_CLUSTER, INITIAL_STATE, NAME, STANDBY, Settings, is_foreign,
-};
-use crate::machine::systemctl;
-use crate::machine::waiting::DEFAULT_TIMEOUT;
 use crate::report::Report;
-use certificates::request_admin;
 use etcd_base::types::url::{Scheme, Url};
-use etcd_cluster::startup::{self, Identity, stored_identity};
-use etcd_command::guard::{DRY_RUN, Harm, Plan};
-use etcd_config::{Config, MemberFile};
-use etcd_pki::certs::{Action, Side, Step, remove_file};
-use etcd_pki::issuer::{self, IssuerAddress, Token};
-use etcd_proto::enrol::Applicant;
-use harms::Loss;
-use policy::Before;
+use etcd_cluster::startup::{Identity, stored_identity};
+use etcd_command::guard::Harm;
+use etcd_config::{Config, awaited_recovery_file};
+use etcd_pki::certs::{Side, Step};
+use etcd_pki::issuer::{IssuerAddress, Token};
+use etcd_storage::datadir::may_hold_data;
 
-pub(crate) struct Member<'a> {
+pub(super) struct Member<'a> {
+    request: &'a Request,
+    context: &'a Context,
     machine: Machine,
     /// The present configuration, and the settings that it is to get.
     present: Config,
     settings: Settings,
     /// What is written with the settings, once.
     adoption: Option<Adoption>,
-    token: Option<Token>,
     /// This machine's address towards the others, which peers compare with its certificate.
     source: Option<String>,
-    args: &'a Args,
-    context: &'a Context,
-    steps: Vec<Step>,
+    /// The first token of a prepared cluster, with its CA keys.
+    first_token: Option<Token>,
+    enrolment: Option<Enrolment<'a>>,
+    way: Option<Way>,
+    /// A store's former identity, and the member that its successor joins through.
+    former: Option<(Identity, Url)>,
+    files: Vec<Step>,
     /// What was done besides writing files.
     lines: Vec<String>,
-    has_changed_membership: bool,
+    /// Whether more than `files` has changed.
+    has_changed: bool,
     report: Report,
 }
 
 impl<'a> Member<'a> {
     /// Decides name, addresses and data directory. Without a token the machine must be a member.
-    pub(crate) fn plan(
-        token: Option<Token>,
-        args: &'a Args,
+    pub(super) fn examine(
+        request: &'a Request,
         context: &'a Context,
     ) -> Result<Self, CommandError> {
-        args.duration(&TIMEOUT, DEFAULT_TIMEOUT)?;
-        let layout = args.layout()?;
-        let consent = args.consent()?;
-        // The guard needs the settings of a member with peers, so an invalid file is an error there.
-        let keeps_file = consent.dry_run
-            || (member_of_others(&layout).is_some() && !consent.accepted.contains(&Harm::Quorum));
-        let given = args.get(&CONFIG_FILE).or(args.get(&CONFIG_OUT));
-        if args.get(&CONFIG_FILE).is_some() {
-            args.warn_of(&[*CONFIG_OUT], "beside --config-file");
-        }
-        let force = args.on(&FORCE);
-        let machine = match token {
-            Some(_) if keeps_file && force => Machine::find(layout, given, context)?,
-            Some(_) => Machine::to_configure(layout, given, force, context)?,
-            None if force => {
-                return Err(CommandError::Usage(
-                    "--force takes this machine out of its current cluster, and needs a token \
-                     from the cluster that you want to join; add `-` to enter the token"
-                        .to_owned(),
-                ));
-            }
-            None => Machine::to_repair(layout, given, &policy::server_flags(args), context)?,
-        };
-        Self::plan_on(machine, token, args, context)
-    }
-
-    pub(crate) fn plan_on(
-        machine: Machine,
-        token: Option<Token>,
-        args: &'a Args,
-        context: &'a Context,
-    ) -> Result<Self, CommandError> {
-        let force = args.on(&FORCE);
-        machine.check_now(args.on(&NOW))?;
+        let Request { token, force, .. } = request;
+        let machine = find_machine(request, context)?;
+        machine.check_now(request.now)?;
         let present = machine.config()?;
         let name = token.as_ref().map_or(&present.member.name, |token| &token.name).clone();
         let is_member = machine.is_set_up() && stored_identity(&present).is_some() && !force;
@@ -108,43 +79,52 @@ impl<'a> Member<'a> {
         let mut settings =
             if token.is_some() && !is_member { settings.secured() } else { settings };
         settings.set(NAME, &name);
-        match args.get(&DATA_DIR) {
-            Some(dir) => {
-                settings.set(settings::DATA_DIR, context::absolute(dir)?.display().to_string())
-            }
+        match &request.data_dir {
+            Some(dir) => settings.set(DATA_DIR, dir.display().to_string()),
             None if token.is_some() => machine.choose_data_dir(&mut settings, &name)?,
             None => {}
         }
-        let source = source_address(token.as_ref(), &present, &machine);
-        let (steps, lines, has_changed_membership, report) = Default::default();
         let mut member = Self {
+            request,
+            context,
+            source: source_address(token.as_ref(), &present, &machine),
             machine,
             present,
             settings,
             adoption: None,
-            token,
-            source,
-            args,
-            context,
-            steps,
-            lines,
-            has_changed_membership,
-            report,
+            first_token: None,
+            enrolment: None,
+            way: None,
+            former: None,
+            files: Vec::new(),
+            lines: Vec::new(),
+            has_changed: false,
+            report: Report::default(),
         };
         member.choose_addresses()?;
         Ok(member)
+    }
+
+    /// The member as the steps so far have left it.
+    pub(super) fn examine_again(self) -> Result<Self, CommandError> {
+        let Self { request, context, first_token, files, .. } = self;
+        Ok(Self { first_token, files, ..Self::examine(request, context)? })
+    }
+
+    pub(super) fn read_layout_again(&mut self) {
+        self.machine.layout = self.request.layout();
     }
 
     /// Takes the addresses from the flags. Otherwise the present ones stay, unless they are
     /// `localhost` on a machine that joins, or are no longer this machine's.
     fn choose_addresses(&mut self) -> Result<(), CommandError> {
         let present = &self.present.as_configured();
-        let args = self.args;
+        let Request { token, address, client_urls, peer_urls, .. } = self.request;
         let peers = &present.member.initial_advertise_peer_urls;
-        let is_new = self.token.is_some() && peers.iter().all(|url| url.host() == "localhost");
+        let is_new = token.is_some() && peers.iter().all(|url| url.host() == "localhost");
         let has_moved = present.member.listen_peer_urls.iter().any(is_foreign);
-        let is_named = args.get(&PEER_URL).is_some() && args.get(&CLIENT_URL).is_some();
-        match args.address()?.or(self.source.as_deref().filter(|_| is_new || has_moved)) {
+        let is_named = peer_urls.is_some() && client_urls.is_some();
+        match address.as_deref().or(self.source.as_deref().filter(|_| is_new || has_moved)) {
             Some(_) if !self.settings.is_secure() => {
                 let hint = "this member has URLs without TLS, which this command cannot change; put the new \
                  address into the member's settings by hand, and repeat the command";
@@ -159,14 +139,14 @@ impl<'a> Member<'a> {
             }
             None => {}
         }
-        for (flag, side) in [(&CLIENT_URL, Side::Client), (&PEER_URL, Side::Peer)] {
-            let Some(text) = args.get(flag) else { continue };
-            let invalid = |text: String| CommandError::Usage(format!("--{}: {text}", flag.name));
-            let urls = Url::parse_list(text).map_err(|error| invalid(error.to_string()))?;
+        for (flag, urls, side) in
+            [("client-url", client_urls, Side::Client), ("peer-url", peer_urls, Side::Peer)]
+        {
+            let Some(urls) = urls else { continue };
             if let Some(plain) = urls.iter().find(|url| url.scheme != Scheme::Https) {
-                return Err(invalid(format!("{plain} is not https")));
+                return Err(CommandError::Usage(format!("--{flag}: {plain} is not https")));
             }
-            self.settings.advertise(present, side, &urls);
+            self.settings.advertise(present, side, urls);
         }
         if !self.machine.changed(&self.settings)?.is_empty() {
             self.settings.list_self(present);
@@ -174,313 +154,99 @@ impl<'a> Member<'a> {
         Ok(())
     }
 
+    pub(super) fn answer(
+        &mut self,
+        question: MemberQuestion,
+        answers: &mut Answers,
+    ) -> Result<(), CommandError> {
+        let token = examined(self.request.token.as_ref());
+        match question {
+            MemberQuestion::Installed => answers.installed = Some(self.installed()?),
+            MemberQuestion::Settings => {
+                if token.is_ok() {
+                    self.choose_master_key()?;
+                }
+                answers.settings = Some(self.changes()?);
+            }
+            MemberQuestion::Membership => answers.membership = Some(self.membership()?),
+            MemberQuestion::Original => {
+                let original = Original::of(&self.machine, &self.present)?;
+                answers.original = Some(original.map(|it| it.refusal(&self.machine)));
+            }
+            MemberQuestion::Loss => answers.loss = Some(self.loss_by_leaving(token?)?),
+            MemberQuestion::Renewals => answers.renewals = Some(self.renew_locally(true)?),
+            MemberQuestion::Prepared => answers.prepared = Some(self.check_prepared(token?)?),
+            MemberQuestion::Plaintext(before) => {
+                answers.plaintext = Some(self.adopt_policy(token?, before)?);
+                if let Some(diagnosis) = &mut answers.diagnosis {
+                    self.add_settings(diagnosis)?;
+                }
+            }
+            MemberQuestion::Diagnosis => answers.diagnosis = Some(self.diagnosis()?),
+        }
+        Ok(())
+    }
+
+    fn installed(&self) -> Result<Installed, CommandError> {
+        let Self { machine, present, request, .. } = self;
+        let is_managed = machine.is_managed();
+        let may_leave = request.force && machine.is_set_up();
+        let is_prepared = request.token.as_ref().is_some_and(|token| token.prepared.is_some());
+        Ok(Installed {
+            name: present.member.name.clone(),
+            is_managed,
+            has_file: machine.has_file(),
+            invalid_file: machine.invalid_file(),
+            has_store: self.store().is_some(),
+            used_dir: if is_prepared { self.used_dir()? } else { None },
+            lock: if may_leave && !is_managed { repair::lock(present) } else { None },
+        })
+    }
+
+    /// The data directory, if this machine has a store, or shows that it had one.
+    fn used_dir(&self) -> Result<Option<PathBuf>, CommandError> {
+        let member_file = self.machine.layout.member_file();
+        let dir = &self.present.member.data_dir;
+        let is_used = member_file.exists()
+            || awaited_recovery_file(&member_file).exists()
+            || may_hold_data(&self.wanted()?.member.data_dir)
+            || (self.machine.is_set_up() && may_hold_data(dir));
+        Ok(is_used.then(|| dir.clone()))
+    }
+
+    /// A clause for each setting that changes, except the one that the cluster decides.
+    fn changes(&self) -> Result<Vec<String>, CommandError> {
+        let keys = self.machine.changed(&self.settings)?.into_iter();
+        let clause = |key| format!("set {key} to {}", self.settings.get(key).unwrap_or_default());
+        Ok(keys.filter(|key| *key != INITIAL_CLUSTER).map(clause).collect())
+    }
+
+    fn store(&self) -> Option<Identity> {
+        stored_identity(&self.present).filter(|_| self.machine.is_set_up())
+    }
+
     fn wanted(&self) -> Result<Config, CommandError> {
         self.machine.config_with(self.settings.flags())
     }
 
-    /// Repairs the member, which may take the place of a dead one of its name.
-    pub(crate) fn rejoin(mut self) -> Result<Report, CommandError> {
-        if self.token.is_none() {
-            clone::refuse(&self.machine, &self.present)?;
-        }
-        if let Some(token) = &self.token {
-            if token.prepared.is_some() {
-                return Err(CommandError::NeedsToken(format!(
-                    "a token from `etcd prepare` is only for `etcd join`. For a new token, {}",
-                    how_to_rejoin(&token.name, &self.machine.layout)
-                )));
-            }
-            return self.with_token(true);
-        }
-        let renewals = self.renew_locally()?;
-        if self.args.on(&DRY_RUN) {
-            return self.preview_repair(renewals);
-        }
-        self.repair(true)?;
-        Ok(self.finish())
-    }
-
-    fn with_token(mut self, may_replace: bool) -> Result<Report, CommandError> {
-        let Some(token) = self.token.clone() else { return Ok(self.finish()) };
-        let layout = self.machine.layout.clone();
-        let force = self.args.on(&FORCE);
-        let store = stored_identity(&self.present).filter(|_| self.machine.is_set_up());
-        let root = Root::of(&token, &layout);
-        let is_for_this_member = root == Root::Same && self.present.member.name == token.name;
-        let original = Original::of(&self.machine, &self.present)?;
-        if let Some(original) = original.as_ref().filter(|_| is_for_this_member || !force) {
-            return Err(original.refusal(&self.machine));
-        }
-        let loss = if is_for_this_member || original.is_some() {
-            None
-        } else {
-            self.loss_by_leaving(&token)?
-        };
-        if !force {
-            self.check_token(&token, root, store.is_some(), loss.as_ref())?;
-        }
-        self.choose_master_key()?;
-        if let Some(preview) = self.args.guard(&self.plan_with(&token, loss.as_ref())?)? {
-            return Ok(preview);
-        }
-        let hosts = self.requested_hosts(&token)?;
-        let applicant = self.applicant(store, root, may_replace)?;
-        let own_urls = applicant.peer_urls.clone();
-        let keys = NewKeys { force, key_type: self.args.key_type()? };
-        let enrolment = Enrolment::request(
-            &token,
-            &layout,
-            &hosts,
-            keys,
-            Some(&applicant),
-            self.args,
-            self.context,
-        )?;
-        if enrolment.leaves_ca && !force {
-            return Err(other_root(&layout, loss.as_ref().map(|loss| loss.explanation.as_str())));
-        }
-        for name in enrolment.lost_names(&self.args.list(&SAN)) {
-            self.report.warn(format!("the new certificates are not valid for {name:?}; if clients use that name, see `etcd cert names --help`"));
-        }
-        let members = enrolment.enrolled.members.clone();
-        let is_listed = |id: u64| members.iter().any(|one| one.id == id && one.name == token.name);
-        let is_stranger =
-            store.is_some_and(|store| !members.is_empty() && !is_listed(store.member.0));
-        // A cluster whose CAs were made anew is still this member's.
-        let recorded = MemberFile::read(&layout.member_file()).ok().flatten();
-        let has_others = recorded.is_some_and(|file| file.others().next().is_some());
-        let may_belong = has_others && self.present.member.name == token.name;
-        let leaves = force && (is_stranger || (enrolment.leaves_ca && !may_belong));
-        // Only the issuer's response shows another cluster that has the same CA.
-        if leaves && is_for_this_member {
-            self.args.guard(&self.plan_with(&token, self.loss_by_leaving(&token)?.as_ref())?)?;
-        }
-        let was_here =
-            members.iter().any(|one| one.name == token.name && one.peer_urls == own_urls);
-        self.list_members(members, &enrolment.enrolled.issuers, own_urls, leaves);
-        // A standby that only needs new certificates stays one.
-        let begins_anew = leaves || is_stranger || store.is_none();
-        if token.standby || (begins_anew && self.present.cluster.standby) {
-            self.settings.set(STANDBY, token.standby.to_string());
-        }
-        let repairs = may_replace || was_here || (store.is_some() && !leaves);
-        let policy = &enrolment.enrolled.policy;
-        if leaves {
-            self.adopt_policy(&token, policy, Before::Leaving)?;
-        }
-        let admitted = if !repairs && store.is_some() {
-            Some(self.register_before_leaving(&token)?)
-        } else {
-            None
-        };
-        if leaves {
-            self.leave()?;
-        }
-        self.steps.extend(enrolment.install(self.context)?);
-        let issuers = enrolment.issuers()?;
-        self.steps.extend(request_admin(
-            &layout,
-            &token.name,
-            &issuers,
-            self.context,
-            &mut self.report,
-        )?);
-        if repairs {
-            if !leaves && (begins_anew || self.needs_new_store()?) {
-                self.adopt_policy(&token, policy, Before::Repairing)?;
-            }
-            self.repair(may_replace)?;
-        } else {
-            self.join_as_learner(&token, admitted, (!leaves).then_some(policy))?;
-        }
-        enrolment.finish()?;
-        Ok(self.finish())
-    }
-
-    /// What the issuer needs to know of this machine, to refuse it before the token is spent.
-    fn applicant(
-        &self,
-        store: Option<Identity>,
-        root: Root,
-        may_replace: bool,
-    ) -> Result<Applicant, CommandError> {
-        let wanted = self.wanted()?.member;
-        let texts = |urls: &[Url]| urls.iter().map(ToString::to_string).collect();
-        let has_no_other_ca = matches!(root, Root::Same | Root::Missing);
-        Ok(Applicant {
-            peer_urls: texts(&wanted.initial_advertise_peer_urls),
-            client_urls: texts(&wanted.advertise_client_urls),
-            member_id: store.map_or(0, |store| store.member.0),
-            registers: !may_replace && (store.is_none() || self.args.on(&FORCE)),
-            replaces: may_replace,
-            lacks_master_key: self.lacks_master_key()?,
-            has_old_ways: Some(has_no_other_ca && self.present.is_in_transition()),
-        })
-    }
-
-    /// Refuses the token of another CA or member, before it is spent.
-    fn check_token(
-        &self,
-        token: &Token,
-        root: Root,
-        has_store: bool,
-        loss: Option<&Loss>,
-    ) -> Result<(), CommandError> {
-        let harm = loss.map(|loss| loss.explanation.as_str());
-        let name = &self.present.member.name;
-        match root {
-            Root::Other => Err(other_root(&self.machine.layout, harm)),
-            Root::MaybeRotated if loss.is_some_and(|loss| loss.is_live) => {
-                Err(other_root(&self.machine.layout, harm))
-            }
-            Root::Same if has_store && *name != token.name => Err(CommandError::Failed(format!(
-                "this machine is the member {name:?}, and the token is for {:?}; use the token \
-                 on that machine, or create a token for this member. {}",
-                token.name,
-                harm.unwrap_or(
-                    "--force joins as a new member, and keeps this member's old data in a \
-                     directory named `set-aside`"
-                )
-            ))),
-            Root::Missing | Root::Same | Root::MaybeRotated => Ok(()),
-        }
-    }
-
-    fn plan_with(&self, token: &Token, loss: Option<&Loss>) -> Result<Plan, CommandError> {
-        let mut plan = Plan::default();
-        let dir = self.machine.layout.dir().display();
-        plan.change(format!("use the token to get certificates for {:?} in {dir}", token.name));
-        if self.args.on(&FORCE) {
-            plan.change("move the local CA keys and data aside, if they belong to another cluster");
-            if let Some(loss) = loss {
-                loss.add_to(&mut plan);
-            }
-        }
-        self.plan_settings(&mut plan)?;
-        plan.change("add this machine to the token's cluster, or repair its membership there");
-        Ok(plan)
-    }
-
-    fn plan_settings(&self, plan: &mut Plan) -> Result<(), CommandError> {
-        for key in self.machine.changed(&self.settings)? {
-            // The cluster decides this one.
-            if key != INITIAL_CLUSTER {
-                plan.change(format!("set {key} to {}", self.settings.get(key).unwrap_or_default()));
-            }
-        }
-        Ok(())
-    }
-
-    /// Stops the member of another cluster, and sets its store aside.
-    fn leave(&mut self) -> Result<(), CommandError> {
-        if self.machine.is_managed() {
-            systemctl::stop()?;
-        }
-        let aside =
-            if self.machine.is_set_up() { startup::set_aside(&self.present)? } else { None };
-        if let Some(path) = aside {
-            // The command may still fail, and would not print its report.
-            eprintln!("this machine's previous etcd data is kept in {}", path.display());
-        }
-        // With these settings a start during the join cannot bootstrap an empty cluster.
-        self.write_settings()?;
-        self.forget_membership()
-    }
-
-    fn write_settings(&mut self) -> Result<(), CommandError> {
-        if let Some(adoption) = self.adoption.take() {
-            self.steps.extend(adoption.write_backups(&self.machine, &mut self.report)?);
-        }
-        for step in self.machine.write(&self.settings, "join", self.args.on(&FORCE))? {
-            match self.steps.iter_mut().find(|known| known.path == step.path) {
-                Some(known) if known.action == Action::Kept => *known = step,
-                Some(_) => {}
-                None => self.steps.push(step),
-            }
-        }
-        Ok(())
-    }
-
-    fn forget_membership(&self) -> Result<(), CommandError> {
-        remove_file(&self.machine.layout.member_file())?;
-        Ok(())
-    }
-
-    /// Puts the present members into `initial-cluster`. If they are unknown and none is configured,
-    /// the issuers' hosts stand in, since those are usually members.
-    fn list_members(
-        &mut self,
-        mut members: Vec<issuer::Member>,
-        issuers: &[Url],
-        own_urls: Vec<String>,
-        leaves: bool,
-    ) {
-        let name = self.settings.get(NAME).unwrap_or_default().to_owned();
-        if members.is_empty() && (leaves || !self.machine.file.exists()) {
-            let port =
-                own_urls.first().and_then(|url| Url::parse(url).ok()?.port()).unwrap_or_default();
-            for (id, issuer) in (1..).zip(issuers) {
-                let peer_urls = vec![Url::https(issuer.host(), port).to_string()];
-                if members.iter().all(|one| one.peer_urls != peer_urls) {
-                    members.push(issuer::Member { id, name: String::new(), peer_urls });
-                }
-            }
-        }
-        members.retain(|one| one.name != name && one.peer_urls != own_urls);
-        if !members.is_empty() {
-            members.push(issuer::Member { id: 0, name: name.clone(), peer_urls: own_urls });
-            self.join_through(&members, &name);
-        }
-    }
-
-    /// Puts `members` into `initial-cluster`, where the ID 0 stands for this member.
-    fn join_through(&mut self, members: &[issuer::Member], name: &str) {
-        self.settings.set(INITIAL_CLUSTER, issuer::initial_cluster(members, 0, name));
-        self.settings.set(INITIAL_STATE, "existing");
-        if self.present.is_in_transition() {
-            self.settings = self.settings.clone().secured();
-        }
-    }
-
-    fn finish(self) -> Report {
-        let is_standby = self.wanted().is_ok_and(|config| config.cluster.standby);
-        let Self { machine, settings, steps, lines, has_changed_membership, mut report, .. } = self;
-        report.steps(&steps);
-        if has_changed_membership {
-            report.set("changed", true.into());
-        }
-        if !lines.is_empty() {
-            report.say(format!("{}{}", if steps.is_empty() { "" } else { "\n" }, lines.join("\n")));
-        }
-        report.set("done", lines.into());
-        for (field, key) in [("name", NAME), ("initial_cluster", INITIAL_CLUSTER)] {
-            report.set(field, settings.get(key).into());
-        }
-        report.set("role", "member".into());
-        report.set("enrolled", true.into());
-        let has_file = !machine.is_foreign || machine.installation.launch.file().is_some();
-        report.set("config", has_file.then(|| machine.file.display().to_string()).into());
-        if !(machine.is_managed() && systemctl::is_started()) {
-            let start = machine.how_to_start();
-            let then = if is_standby {
-                "the member remains a non-voting standby (a learner that is never promoted)"
-            } else if settings.get(INITIAL_STATE) == Some("new")
-                && self.token.as_ref().is_some_and(|it| it.prepared.is_some())
-            {
-                "the other machines then join the cluster"
-            } else {
-                "the member is promoted to a voter once it has caught up"
-            };
-            report.next(&[format!(
-                "start the member, unless it is already running; {then}:\n{start}"
-            )]);
-        }
-        report
+    fn timeout(&self) -> Duration {
+        self.request.timeout.unwrap_or(DEFAULT_TIMEOUT)
     }
 }
 
-fn report_wait(reason: &str) {
-    eprintln!("waiting for the cluster to admit this member: {reason}");
+fn find_machine(request: &Request, context: &Context) -> Result<Machine, CommandError> {
+    let layout = request.layout();
+    let given = request.file.as_deref();
+    // The guard needs the settings of a member with peers, so an invalid file is an error there.
+    let needs_file =
+        member_of_others(&layout).is_some() && !request.consent.accepted.contains(&Harm::Quorum);
+    match (&request.token, request.action) {
+        (Some(_), _) if !(request.force && needs_file) => {
+            Machine::to_configure(layout, given, request.force, context)
+        }
+        (None, Action::Rejoin) => Machine::to_repair(layout, given, &request.server_flags, context),
+        _ => Machine::find(layout, given, context),
+    }
 }
 
 /// This machine's address towards the issuer of the token, or else towards the other members.

@@ -3,45 +3,28 @@
 use super::Member;
 use super::registration::{ADMISSION, not_admitted};
 use crate::cert::context;
-use crate::commands::args::Args;
-use crate::commands::join::ENCRYPTION_KEY;
 use crate::error::CommandError;
 use crate::machine::master_key;
+use crate::machine::plan::facts::Before;
 use crate::machine::policy::Adoption;
+use crate::machine::run::examined;
 use crate::machine::settings::NEAR_QUOTA;
 use crate::machine::waiting::{RETRY_INTERVAL, Waiting};
 use etcd_cluster::startup::{peer_credentials, standings, stored_identity};
-use etcd_command::guard::{GuardError, Harm, Plan};
+use etcd_command::guard::Plan;
 use etcd_config::policy::Item;
 use etcd_config::{KeySource, Policy};
-use etcd_lifecycle::Repair;
 use etcd_pki::certs::Layout;
 use etcd_pki::issuer::{Cluster, EnrolClient, IssuerAddress, IssuerError, Token};
 
 /// How often the policy is requested where the command does not wait for the cluster.
 const ATTEMPTS: u32 = 3;
 
-/// The step that follows the adoption.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Before {
-    /// The machine still has the certificates of its former cluster, so it can call only the issuer.
-    Leaving,
-    Registering,
-    Repairing,
-}
-
-/// Without a token, `--encryption-key` is one of the server's flags, even if it is the only one.
-pub(super) fn server_flags(args: &Args) -> Vec<String> {
-    match (args.server_flags(), args.get(&ENCRYPTION_KEY)) {
-        (flags, Some(key)) if flags.is_empty() => vec![format!("--encryption-key={key}")],
-        (flags, _) => flags,
-    }
-}
-
 impl Member<'_> {
     /// Checks the master key that the member is to have, and adds it to the settings.
     pub(super) fn choose_master_key(&mut self) -> Result<(), CommandError> {
-        let given = KeySource::parse_current(self.args.get(&ENCRYPTION_KEY).unwrap_or_default());
+        let given =
+            KeySource::parse_current(self.request.encryption_key.as_deref().unwrap_or_default());
         let given = given.map_err(CommandError::Usage)?;
         let has_store = self.machine.is_set_up() && stored_identity(&self.present).is_some();
         let own = self.present.encryption.key.clone().map(|key| match key {
@@ -64,29 +47,21 @@ impl Member<'_> {
         Ok(())
     }
 
-    /// Whether the member would store plaintext without consent.
-    pub(super) fn lacks_master_key(&self) -> Result<bool, CommandError> {
-        let is_accepted = self.args.consent()?.accepted.contains(&Harm::Encryption);
-        Ok(!is_accepted && self.wanted()?.encryption.key.is_none())
-    }
-
-    /// Whether a repair would replace the store, as for damage, of which the issuer knows nothing.
-    pub(super) fn needs_new_store(&self) -> Result<bool, CommandError> {
-        Ok(matches!(self.diagnose(&self.wanted()?)?, Repair::Rejoin { .. }))
-    }
-
-    /// `sent` is what the issuer has sent with the certificates.
+    /// Gives the settings the policy. Returns why the member may lack a master key that it needs.
     pub(super) fn adopt_policy(
         &mut self,
         token: &Token,
-        sent: &Policy,
         before: Before,
-    ) -> Result<(), CommandError> {
-        let mut policy = sent.clone();
+    ) -> Result<Option<String>, CommandError> {
+        let mut policy = examined(self.enrolment.as_ref())?.enrolled.policy.clone();
         if policy.is_encrypted().is_none() {
             policy = self.request_policy(token, before)?.merge(policy);
         }
-        self.guard_plaintext(&policy, before)?;
+        let mut plan = Plan::default();
+        if self.wanted()?.encryption.key.is_none() {
+            let why_unknown = "no member has reported its encryption setting: start the members";
+            master_key::require(&policy, why_unknown, &self.machine, &mut plan);
+        }
         if policy.get(Item::Quota).is_none() {
             self.report.warn(
                 "no member has reported the cluster's settings for audit, quota and compaction; \
@@ -103,40 +78,13 @@ impl Member<'_> {
         self.wanted()?;
         self.lines.extend(adoption.changes().map(|it| format!("Set {it} to match the cluster.")));
         self.adoption = Some(adoption);
-        Ok(())
-    }
-
-    fn guard_plaintext(&mut self, policy: &Policy, before: Before) -> Result<(), CommandError> {
-        let wanted = self.wanted()?;
-        if wanted.encryption.key.is_some() {
-            return Ok(());
-        }
-        if policy.is_encrypted().is_none() && before == Before::Repairing {
-            // Neither a key nor consent helps if no repair is possible.
-            self.diagnose(&wanted)?;
-        }
-        let mut plan = Plan::default();
-        let why_unknown = "no member has reported its encryption setting: start the members";
-        master_key::require(policy, why_unknown, &self.machine, &mut plan);
-        let decision = plan.decide(&self.args.consent()?);
-        if decision.is_err() && before == Before::Repairing && !self.machine.file.exists() {
-            // Without settings, a start would bootstrap a cluster with the new certificates.
-            self.write_settings()?;
-        }
-        match decision {
-            Ok(_) => Ok(()),
-            Err(GuardError::Refused(text)) => Err(CommandError::Failed(format!(
-                "the member list was not changed, because the command risks a loss that you have not accepted.\n\
-                 {text} The token stays valid for this machine."
-            ))),
-            Err(error) => Err(error.into()),
-        }
+        Ok(plan.harms.pop().map(|(_, cause)| cause))
     }
 
     /// Empty if neither the issuer nor a member reports it.
     fn request_policy(&self, token: &Token, before: Before) -> Result<Policy, CommandError> {
         let client = EnrolClient::of(&IssuerAddress::of(token));
-        let mut waiting = Waiting::begin(ADMISSION, self.args)?;
+        let mut waiting = Waiting::begin(ADMISSION, self.request.timeout);
         let mut attempts = 0;
         loop {
             match context::block_on(client.policy(token))? {

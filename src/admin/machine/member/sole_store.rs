@@ -17,7 +17,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_ROUNDS: usize = 5;
 
 /// Why giving up the store may lose keys. `None` if it is unused, or if there are other members.
-pub(super) fn loss(config: &Config, on: &Installation) -> Result<Option<String>, CommandError> {
+pub(crate) fn loss(config: &Config, on: &Installation) -> Result<Option<String>, CommandError> {
     if !is_sole_member(config)? {
         return Ok(None);
     }

@@ -7,27 +7,26 @@ use std::io::{self, Write as _};
 use std::path::Path;
 
 use crate::cert::context::Context;
-use crate::commands::args::Args;
-use crate::commands::join::TOKEN_FILE;
 use crate::error::CommandError;
-use crate::machine::enrolment::Root;
 use crate::machine::joined::how_to_rejoin;
+use crate::machine::survey::Root;
 use crate::report::Report;
 use etcd_base::files::Resolved;
 use etcd_pki::certs::{Layout, Pki};
 use etcd_pki::issuer::{FirstToken, Token};
 
-/// Does nothing for a token without CA keys.
-pub(super) fn remove_keys(token: &Token, args: &Args, report: &mut Report) {
-    if FirstToken::of(token).is_none() {
-        return;
-    }
-    if let Some(path) = args.get(&TOKEN_FILE).filter(|path| *path != "-") {
-        match overwrite(Path::new(path), &token.with_cas(&[]).to_text()) {
-            Ok(true) => {
-                report.say(format!("The CA keys were removed from {path}."));
-                report.set("changed", true.into());
-            }
+/// Returns a line for the report if `file` has changed. Does nothing for a token without CA keys.
+pub(super) fn remove_keys(
+    token: &Token,
+    file: Option<&Path>,
+    report: &mut Report,
+) -> Option<String> {
+    FirstToken::of(token)?;
+    let mut line = None;
+    if let Some(file) = file {
+        let path = file.display();
+        match overwrite(file, &token.with_cas(&[]).to_text()) {
+            Ok(true) => line = Some(format!("The CA keys were removed from {path}.")),
             Ok(false) => {}
             Err(error) => report.warn(format!(
                 "{path} still contains the CA keys, because it cannot be changed ({error}); \
@@ -40,6 +39,7 @@ pub(super) fn remove_keys(token: &Token, args: &Args, report: &mut Report) {
          they contain the CA keys",
         token.name
     ));
+    line
 }
 
 /// Returns false for a pipe or a device. The file is changed in place, which also reaches its other

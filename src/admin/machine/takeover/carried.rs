@@ -5,6 +5,7 @@ use std::path::Path;
 use super::old_member::{OldMember, Others};
 use crate::error::CommandError;
 use crate::machine::settings::{INITIAL_CLUSTER, INITIAL_STATE, Settings};
+use crate::machine::user_name;
 use etcd_base::types::url::{Scheme, Url};
 use etcd_config::stack::Layer;
 use etcd_config::{Given, UnitSettings};
@@ -237,13 +238,6 @@ fn drop_in(on: &Installation, user: &str, has_relative_paths: bool) -> String {
         lines.extend(own.map(|(_, key, value)| format!("{key}={value}")));
     }
     lines.join("\n") + "\n"
-}
-
-/// A process shows only the ID of its user.
-fn user_name(user: &str) -> String {
-    let known = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
-    let named = known.lines().find(|line| line.split(':').nth(2) == Some(user));
-    named.and_then(|line| line.split(':').next()).unwrap_or(user).to_owned()
 }
 
 /// The comments of the file at `path`, followed by `lines`.

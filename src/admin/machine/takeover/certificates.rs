@@ -13,10 +13,7 @@ use futures::future::join_all;
 use super::Takeover;
 use super::old_member::{parse, usable_certificates};
 use crate::cert::context;
-use crate::cert::described_set::Set;
 use crate::cert::machine_set;
-use crate::commands::flags::SAN;
-use crate::commands::init::{self, OLD_CA, OLD_CA_KEY};
 use crate::error::CommandError;
 use crate::machine::enrolment::{Enrolment, NewKeys};
 use crate::machine::joined::responding;
@@ -24,13 +21,14 @@ use crate::machine::member::certificates::request_admin;
 use crate::machine::waiting::Waiting;
 use crate::report::Report;
 use etcd_base::types::transition::Transition;
+use etcd_base::types::transition::directory;
 use etcd_base::types::url::Url;
 use etcd_cluster::startup::{peer_credentials, progress_at};
 use etcd_installation::CertTask;
 use etcd_net::transport::connect_tcp;
 use etcd_pki::certs::{
-    CertificateInfo, Key, KeyType, OldCa, Pki, Present, Purpose, RevocationList, ServerNames, Step,
-    cas_above, is_reserved, named_host, own_names,
+    CertificateInfo, Key, KeyType, Layout, OldCa, Pki, Present, Purpose, RevocationList,
+    ServerNames, cas_above, is_reserved, named_host, own_names,
 };
 use etcd_pki::issuer::{IssuerAddress, MAX_HOSTS, PORT, Token};
 use etcd_proto::enrol::Applicant;
@@ -52,7 +50,7 @@ impl Takeover<'_> {
     pub(super) fn link(&self) -> Result<Link, CommandError> {
         let config = &self.old.config;
         let served = self.old.served();
-        let given = self.args.get(&OLD_CA).map(context::absolute).transpose()?;
+        let given = self.request.init.old_ca.clone();
         given.as_deref().map(context::certificates).transpose()?;
         let own = [
             &config.client_tls.trusted_ca_file,
@@ -61,14 +59,15 @@ impl Takeover<'_> {
         ];
         let files: Vec<PathBuf> = [&given].into_iter().chain(own).flatten().cloned().collect();
         let Some(leaf) = served.first() else {
-            self.args
-                .warn_of(&[*OLD_CA, *OLD_CA_KEY], "on a member that serves no certificate of a CA");
+            super::warn_of_old_ca(self.request, "on a member that serves no certificate of a CA");
             return Ok(Link::None);
         };
         let known = Vec::from_iter(files.iter().flat_map(|file| usable_certificates(file)));
-        if let Some(path) = self.args.get(&OLD_CA_KEY) {
-            let missing = || CommandError::Failed(format!("--old-ca-key: there is no file {path}"));
-            let key = Key::read(path.as_ref())?.ok_or_else(missing)?;
+        if let Some(path) = &self.request.init.old_ca_key {
+            let missing = || {
+                CommandError::Failed(format!("--old-ca-key: there is no file {}", path.display()))
+            };
+            let key = Key::read(path)?.ok_or_else(missing)?;
             let refusal = |why| {
                 CommandError::Failed(format!(
                     "--old-ca-key cannot be used, so nothing was changed: {why}. Without --old-ca-key, the \
@@ -148,7 +147,7 @@ impl Takeover<'_> {
             self.others.urls().filter(|_| purpose == Purpose::Peer).filter_map(source_address);
         let mut hosts = own_names();
         hosts.extend(urls.iter().filter_map(named_host).chain(sources).chain(old));
-        let given = self.args.sans(&SAN)?;
+        let given = self.request.certificates.sans.clone();
         if let Some(name) = given.iter().find(|name| !ServerNames::accepts(name)) {
             return Err(CommandError::Usage(format!(
                 "--san: no server can have the name {name:?}"
@@ -205,20 +204,24 @@ impl Takeover<'_> {
     }
 
     /// Clients that have verified an RSA certificate may know no other kind.
-    fn key_type(&self) -> Result<Option<KeyType>, CommandError> {
-        Ok(Some(KeyType::choose(self.args.key_type()?, self.old.served().first())))
+    fn key_type(&self) -> Option<KeyType> {
+        Some(KeyType::choose(self.request.key_type, self.old.served().first()))
     }
 
-    pub(super) fn create_cas(
-        &self,
-        link: &Link,
-        report: &mut Report,
-    ) -> Result<Vec<Step>, CommandError> {
-        let options = init::options(self.args, &Set::default())?;
-        let mut pki = Pki::create(self.layout.for_new_cas(), None, self.context.now)?;
-        pki.set_key_type(self.key_type()?);
+    /// Its directory shows a later command that the certificates are those of a takeover.
+    fn begin_transition(&self) -> Result<Layout, CommandError> {
+        let layout = self.request.layout();
+        context::make_dir(&layout, &directory(layout.dir()))?;
+        Ok(layout)
+    }
+
+    pub(crate) fn create_cas(&self, report: &mut Report) -> Result<(), CommandError> {
+        let options = &self.request.certificates;
+        let layout = self.begin_transition()?;
+        let mut pki = Pki::create(layout.for_new_cas(), None, self.context.now)?;
+        pki.set_key_type(self.key_type());
         let mut steps = pki.ensure_cas(options.lives.ca, false)?;
-        match link {
+        match &self.link {
             Link::None => {}
             Link::Signed(old) => pki.succeed(old)?,
             Link::Trusted(cas) => pki.trust_old_cas(cas)?,
@@ -229,10 +232,11 @@ impl Takeover<'_> {
             [Purpose::Server, Purpose::Peer].map(|purpose| Ok((purpose, self.hosts(purpose)?)));
         let mut hosts = hosts.into_iter().collect::<Result<Vec<_>, CommandError>>()?;
         hosts.push((Purpose::Client, Vec::new()));
-        let made = machine_set::make_for(&pki, &self.old.config, hosts, &options, true, report)?;
+        let made = machine_set::make_for(&pki, &self.old.config, hosts, options, true, report)?;
         machine_set::add_steps(&mut steps, made);
         machine_set::add_steps(&mut steps, machine_set::mark_as_member(&pki, &self.old.config)?);
-        Ok(steps)
+        report.files(&steps, layout.dir());
+        Ok(())
     }
 
     /// Refuses the token of another member or cluster, before it is spent.
@@ -247,11 +251,11 @@ impl Takeover<'_> {
             )));
         }
         let address = IssuerAddress::of(token);
-        let mut waiting = Waiting::begin("the issuer", self.args)?;
+        let mut waiting = Waiting::begin("the issuer", self.request.timeout);
         let (_, response) = context::block_on(async {
             loop {
                 match responding(&address).await.into_iter().next() {
-                    None if self.args.is_given(&crate::commands::join::TIMEOUT)
+                    None if self.request.timeout.is_some()
                         && waiting.pause("it does not respond").await => {}
                     found => return found,
                 }
@@ -287,11 +291,8 @@ impl Takeover<'_> {
         }
     }
 
-    pub(super) fn enrol(
-        &self,
-        token: &Token,
-        report: &mut Report,
-    ) -> Result<Vec<Step>, CommandError> {
+    pub(crate) fn enrol(&self, token: &Token, report: &mut Report) -> Result<(), CommandError> {
+        let layout = self.begin_transition()?;
         let member = &self.old.config.member;
         let texts =
             |urls: &[Url]| Vec::from_iter(urls.iter().map(|url| url.with_tls().to_string()));
@@ -307,14 +308,14 @@ impl Takeover<'_> {
             let plain = self.hosts(purpose)?.into_iter().filter(|host| !host.contains('*'));
             hosts.push((purpose, plain.collect()));
         }
-        let keys = NewKeys { force: false, key_type: self.key_type()? };
+        let keys = NewKeys { force: false, key_type: self.key_type() };
         let enrolment = Enrolment::request(
             token,
-            &self.layout,
+            &layout,
             &hosts,
             keys,
             Some(&applicant),
-            self.args,
+            self.request.timeout,
             self.context,
         )?;
         let chain = enrolment.enrolled.certificates.first().map_or("", String::as_str);
@@ -328,14 +329,15 @@ impl Takeover<'_> {
         }
         let mut steps = enrolment.install(self.context)?;
         steps.extend(request_admin(
-            &self.layout,
+            &layout,
             &member.name,
             &enrolment.issuers()?,
             self.context,
             report,
         )?);
         enrolment.finish()?;
-        Ok(steps)
+        report.files(&steps, layout.dir());
+        Ok(())
     }
 }
 

@@ -1,4 +1,4 @@
-//! Finds the member that `etcd init` or `etcd join` is to take over.
+//! The member that `etcd init` or `etcd join` is to take over.
 
 use std::path::{Path, PathBuf};
 
@@ -13,11 +13,6 @@ use etcd_net::transport::old_certificates;
 use etcd_pki::certs::CertificateInfo;
 use etcd_storage::datadir::is_same;
 
-/// The parents that do not start a server again after it has ended.
-const SHELLS: [&str; 8] = ["bash", "dash", "fish", "sh", "su", "sudo", "systemd", "zsh"];
-/// The services in which a person's commands may run.
-const SESSIONS: [&str; 4] = ["rc-local.service", "ssh.service", "sshd.service", "user@"];
-
 /// A member with data, and without certificates of the built-in CAs.
 pub(crate) struct OldMember {
     pub(crate) installation: Installation,
@@ -26,31 +21,10 @@ pub(crate) struct OldMember {
 }
 
 impl OldMember {
-    /// `None` if there is none, if there are several, and if the package's own member is set up.
-    pub(crate) fn find() -> Option<Self> {
-        let mut units = Vec::new();
-        for unit in Installation::of_units(None).filter_map(Self::of) {
-            if unit.installation.has_issuer() {
-                return None;
-            }
-            // An alias comes after its unit.
-            if !units.iter().any(|known: &Self| is_same(known.data_dir(), unit.data_dir())) {
-                units.push(unit);
-            }
-        }
-        if units.len() > 1 {
-            units.retain(|it| {
-                it.unit().as_deref() == Some("etcd.service") || it.process().is_some()
-            });
-        }
-        let mut found = if units.is_empty() { Self::started_by_hand() } else { units };
-        found.pop().filter(|_| found.is_empty())
-    }
-
-    /// The server's unit may demand TLS of settings that were written for another unit.
-    pub(crate) fn of(mut installation: Installation) -> Option<Self> {
+    /// `None` without a store. The server's unit may demand TLS of settings that were written for another unit.
+    pub(crate) fn of(mut installation: Installation) -> Result<Option<Self>, CommandError> {
         installation.launch.args.push("--require-tls=false".into());
-        let mut config = installation.load().ok()?.config;
+        let mut config = installation.load().map_err(CommandError::Ended)?.config;
         installation.launch.args.pop();
         // The self-signed certificate lets a command call the other members.
         if config.peer_tls.auto && config.peer_tls.cert_file.is_none() {
@@ -58,31 +32,12 @@ impl OldMember {
             config.peer_tls.cert_file = Some(dir.join("cert.pem"));
             config.peer_tls.key_file = Some(dir.join("key.pem"));
         }
-        let identity = stored_identity(&config).filter(|_| !config.member.discovery_only)?;
-        Some(Self { installation, config, identity })
-    }
-
-    /// A server on other ports than the usual ones is somebody's experiment.
-    fn started_by_hand() -> Vec<Self> {
-        let running = Installation::running().into_iter();
-        let running = running.filter(|it| it.process().is_some_and(is_unsupervised));
-        let is_member = |it: &Self| {
-            it.config.member.listen_client_urls.iter().any(|url| url.port() == Some(2379))
-                && !it.installation.has_issuer()
-        };
-        running.filter_map(Self::of).filter(is_member).collect()
-    }
-
-    fn data_dir(&self) -> &Path {
-        &self.config.member.data_dir
+        let identity = stored_identity(&config).filter(|_| !config.member.discovery_only);
+        Ok(identity.map(|identity| Self { installation, config, identity }))
     }
 
     pub(crate) fn unit(&self) -> Option<String> {
         self.installation.unit().map(|unit| unit.service.name())
-    }
-
-    pub(super) fn process(&self) -> Option<u32> {
-        process_with(self.data_dir())
     }
 
     /// The files from which the member takes certificates, keys and CRLs.
@@ -111,19 +66,6 @@ pub(super) fn process_with(data_dir: &Path) -> Option<u32> {
             && server.process().is_some_and(|process| sees_same_file(process, data_dir))
     };
     Installation::running().into_iter().find(has_it)?.process()
-}
-
-fn is_unsupervised(process: u32) -> bool {
-    let read = |process: &str, file: &str| {
-        std::fs::read_to_string(format!("/proc/{process}/{file}")).unwrap_or_default()
-    };
-    let status = read(&process.to_string(), "status");
-    let parent =
-        status.lines().find_map(|line| line.strip_prefix("PPid:")).unwrap_or_default().trim();
-    let groups = read(&process.to_string(), "cgroup");
-    let mut services = groups.split(['/', '\n']).filter(|name| name.ends_with(".service"));
-    (parent == "1" || SHELLS.contains(&read(parent, "comm").trim()))
-        && services.all(|name| SESSIONS.iter().any(|session| name.starts_with(session)))
 }
 
 /// The other members, as the cluster lists them, or else as the settings do.

@@ -4,10 +4,17 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use super::old_member::loss_by_restarting;
 use super::old_member::process_with;
 use super::saved::Saved;
+use super::turn::Turn;
+use super::{contradiction, new_unit, warn_of_old_ca};
+use crate::cert::context::Context;
 use crate::cert::context::{self, root_key_advice};
 use crate::error::CommandError;
+use crate::machine::plan::facts;
+use crate::machine::request::Request;
+use crate::machine::run::examined;
 use crate::machine::systemctl;
 use crate::machine::takeover::overview::Overview;
 use crate::machine::voters::Voters;
@@ -23,33 +30,67 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 const NO_QUORUM_TIMEOUT: Duration = Duration::from_secs(10);
 const WAY_BACK: &str = "To return to the member's old unit, run `etcd cert transition abort`.";
 
-pub(super) struct Restart<'a> {
-    /// The configuration under the package's unit.
-    pub(super) config: &'a Config,
-    pub(super) layout: &'a Layout,
+pub(crate) struct Restart {
+    /// From the commit on, the configuration under the package's unit.
+    config: Config,
+    /// As they were before the restart.
+    voters: Option<Voters>,
+    turn: Option<Turn>,
+    has_stopped: bool,
 }
 
-impl Restart<'_> {
+impl Restart {
+    pub(crate) fn new(config: Config, voters: Option<Voters>) -> Self {
+        Self { config, voters, turn: None, has_stopped: false }
+    }
+
+    /// For a member whose files have been exchanged.
+    pub(crate) fn examine(
+        request: &Request,
+        context: &Context,
+    ) -> Result<(Self, facts::Restart), CommandError> {
+        warn_of_old_ca(request, "on a member that has been taken over");
+        let config = new_unit(context)?.load().map_err(CommandError::Ended)?.config;
+        let voters = Voters::around(&config)?;
+        let restart = Self::new(config, voters);
+        let Self { config, voters, .. } = &restart;
+        let facts = facts::Restart {
+            is_needed: restart.is_needed()?,
+            loss_of_quorum: loss_by_restarting(config, voters.as_ref(), context.seconds()),
+            contradiction: contradiction::find(config, request),
+        };
+        Ok((restart, facts))
+    }
+
+    pub(crate) fn await_turn(
+        &mut self,
+        layout: &Layout,
+        is_loss_accepted: bool,
+        context: &Context,
+    ) -> Result<(), CommandError> {
+        let turn = self.turn.insert(Turn::wait(&self.config, layout, is_loss_accepted, context)?);
+        self.voters = turn.voters.take();
+        Ok(())
+    }
+
+    pub(crate) fn commit(&mut self, context: &Context) -> Result<(), CommandError> {
+        examined(Saved::read()?)?.commit()?;
+        self.config = new_unit(context)?.load().map_err(CommandError::Ended)?.config;
+        Ok(())
+    }
+
     /// Whether the member is stopped, or is still the old process.
-    pub(super) fn is_needed(&self) -> Result<bool, CommandError> {
-        let credentials = peer_credentials(self.config)?;
+    fn is_needed(&self) -> Result<bool, CommandError> {
+        let credentials = peer_credentials(&self.config)?;
         let urls = &self.config.member.initial_advertise_peer_urls;
-        let progress = context::block_on(progress_at(self.config, credentials.as_ref(), urls))?;
+        let progress = context::block_on(progress_at(&self.config, credentials.as_ref(), urls))?;
         Ok(!matches!(progress, Ok(Some(_))))
     }
 
-    /// Restarts the member if `old` says how it runs. `voters` are those from before.
-    pub(super) fn complete(
-        &self,
-        old: Option<&Saved>,
-        voters: Option<&Voters>,
-        report: &mut Report,
-    ) -> Result<(), CommandError> {
-        if let Some(old) = old {
-            self.stop(old)?;
-        }
+    pub(crate) fn start(&self, layout: &Layout, report: &mut Report) -> Result<(), CommandError> {
+        report.set("changed", self.has_stopped.into());
         systemctl::start()?;
-        let waited = match voters.is_some_and(Voters::has_majority) {
+        let waited = match self.voters.as_ref().is_some_and(Voters::has_majority) {
             true => systemctl::await_voter(START_TIMEOUT).map(Some),
             false => self.await_response(),
         };
@@ -57,7 +98,7 @@ impl Restart<'_> {
             Some(line) => {
                 report.say(line);
                 // The backups of an aborted transition have other CAs.
-                if old.is_some() {
+                if self.has_stopped {
                     systemctl::start_backup();
                 } else {
                     systemctl::retry_first_backup();
@@ -66,16 +107,17 @@ impl Restart<'_> {
             None => report.say("etcd.service is running, and votes once a majority of the members has been taken over"),
         }
         report.set("transition", "open".into());
-        let overview = Overview::take(self.config)?;
+        let overview = Overview::take(&self.config)?;
         overview.stale_files().into_iter().for_each(|problem| report.warn(problem));
         let mut next = overview.next_steps();
-        next.extend(root_key_advice(self.layout));
+        next.extend(root_key_advice(layout));
         report.next(&next);
         Ok(())
     }
 
-    fn stop(&self, old: &Saved) -> Result<(), CommandError> {
-        if let Some(unit) = old.other_unit() {
+    pub(crate) fn stop_old(&mut self) -> Result<(), CommandError> {
+        self.has_stopped = true;
+        if let Some(unit) = examined(Saved::read()?)?.other_unit() {
             systemctl::run("systemctl", &["stop", unit])?;
         }
         systemctl::stop()?;

@@ -43,7 +43,7 @@ impl Unfinished {
     /// For a drop-in that does not name its command.
     const ANY: Self = Self("`etcd init`, `etcd join` or `etcd cert transition abort`");
 
-    pub(super) fn takeover(token: Option<&Token>) -> Self {
+    pub(crate) fn takeover(token: Option<&Token>) -> Self {
         if token.is_some() { Self::JOIN } else { Self::INIT }
     }
 

@@ -10,12 +10,10 @@ use tonic::Status;
 
 use super::old_member::{loss_by_restarting, parse, process_with};
 use crate::cert::context::{self, Context};
-use crate::commands::args::Args;
 use crate::error::CommandError;
 use crate::machine::voters::Voters;
 use etcd_base::types::etcd_error::EtcdError;
 use etcd_cluster::startup::{peer_credentials, progress_at, stored_identity};
-use etcd_command::guard::{Harm, Plan};
 use etcd_config::{Config, Tls};
 use etcd_net::client::{Client, Options};
 use etcd_pki::certs::Layout;
@@ -36,12 +34,11 @@ pub(crate) struct Turn {
 }
 
 impl Turn {
-    /// Fails if the restart would now cost the quorum, unless that was part of `plan` or is accepted.
+    /// Fails if the restart would now cost the quorum, unless that is accepted.
     pub(crate) fn wait(
         config: &Config,
         layout: &Layout,
-        plan: &Plan,
-        args: &Args,
+        is_loss_accepted: bool,
         context: &Context,
     ) -> Result<Self, CommandError> {
         let mut voters = Voters::around(config)?;
@@ -53,8 +50,7 @@ impl Turn {
             voters = Voters::around(config)?;
         }
         if let Some(cause) = loss_by_restarting(config, voters.as_ref(), context.seconds())
-            && plan.harms.iter().all(|(harm, _)| *harm != Harm::Quorum)
-            && !args.consent()?.accepted.contains(&Harm::Quorum)
+            && !is_loss_accepted
         {
             return Err(CommandError::Failed(format!(
                 "the member was not restarted, because {cause} Then repeat the command"

@@ -7,10 +7,12 @@ use super::Local;
 use crate::cert::context::Context;
 use crate::commands::args::Args;
 use crate::error::CommandError;
+use crate::machine::plan::abort::AbortStep;
+use crate::machine::survey::record::{self, Entry};
 use crate::machine::takeover::old_member::{has_expired, loss_by_restarting};
 use crate::machine::takeover::old_ways::delete_certificates;
 use crate::machine::takeover::overview::Overview;
-use crate::machine::takeover::saved::{SAVED_DIR, Saved, Unfinished};
+use crate::machine::takeover::saved::{Saved, Unfinished};
 use crate::machine::takeover::turn::Turn;
 use crate::machine::voters::Voters;
 use crate::machine::{service, systemctl};
@@ -32,15 +34,7 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
         )
     })?;
     let mut plan = Plan::default();
-    plan.change(format!(
-        "put back the unit and the settings in {SAVED_DIR}, in place of the present ones"
-    ));
-    plan.change("delete this machine's new certificates and CA keys");
-    plan.change(if saved.unit.is_some() {
-        "restart the member with its old unit"
-    } else {
-        "stop the member"
-    });
+    plan.changes.extend(AbortStep::ALL.iter().filter_map(|it| it.describe(saved.unit.is_some())));
     // An interrupted run has had the consent.
     let is_first_run = saved.is_switched && Unfinished::find().is_none();
     let local = is_first_run.then(|| Local::read(args, context)).transpose()?;
@@ -50,26 +44,42 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
     if let Some(preview) = args.guard(&plan)? {
         return Ok(preview);
     }
+    let is_loss_accepted = plan.harms.iter().any(|(harm, _)| *harm == Harm::Quorum)
+        || args.consent()?.accepted.contains(&Harm::Quorum);
     let turn =
-        local.map(|it| Turn::wait(&it.config, &it.layout, &plan, args, context)).transpose()?;
-    saved.set_switched(false)?;
-    systemctl::stop_with_helpers()?;
-    // Ending the turn needs a certificate, and the other commands now see that the member is down.
-    drop(turn);
+        local.as_ref().map(|it| Turn::wait(&it.config, &it.layout, is_loss_accepted, context));
+    let mut turn = turn.transpose()?;
     let layout = args.layout()?;
-    saved.restore(Unfinished::ABORT)?;
-    delete_certificates(&layout)?;
+    for step in AbortStep::ALL {
+        match step {
+            AbortStep::RecordMember => {
+                let Some(Local { machine, config, .. }) = &local else { continue };
+                let entry = Entry::of(&machine.installation, config);
+                record::add(Entry { unit: saved.unit.clone(), ..entry })?;
+            }
+            AbortStep::Stop => {
+                saved.set_switched(false)?;
+                systemctl::stop_with_helpers()?;
+                // Ending the turn needs a certificate, and the others now see that the member is down.
+                drop(turn.take());
+            }
+            AbortStep::PutFilesBack => saved.restore(Unfinished::ABORT)?,
+            AbortStep::DeleteCertificates => delete_certificates(&layout)?,
+            AbortStep::ForgetMembership => {
+                let is_ours = saved.unit.is_some() && saved.other_unit().is_none();
+                if !is_ours || !service(context)?.is_some_and(|it| it.is_packaged()) {
+                    remove_file(&layout.member_file())?;
+                }
+            }
+            AbortStep::StartOldUnit => {
+                let Some(unit) = &saved.unit else { continue };
+                systemctl::run("systemctl", &["start", "--no-block", unit])?;
+            }
+            AbortStep::ForgetSavedFiles => Saved::forget()?,
+        }
+    }
     let mut report = Report::default();
     report.set("changed", true.into());
-    // This file would lead the package's unit to the data of a member that it no longer runs.
-    let is_ours = saved.unit.is_some() && saved.other_unit().is_none();
-    if !is_ours || !service(context)?.is_some_and(|it| it.is_packaged()) {
-        remove_file(&layout.member_file())?;
-    }
-    if let Some(unit) = &saved.unit {
-        systemctl::run("systemctl", &["start", "--no-block", unit])?;
-    }
-    Saved::forget()?;
     report.say("The member has its old settings again, and its new certificates are deleted.");
     match (&saved.unit, saved.command) {
         (Some(unit), _) if plan.harms.iter().all(|(harm, _)| *harm != Harm::Quorum) => {

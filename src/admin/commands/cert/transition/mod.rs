@@ -10,7 +10,8 @@ use crate::commands::args::Args;
 use crate::commands::handler::{command, perform};
 use crate::error::CommandError;
 use crate::machine::Machine;
-use crate::machine::takeover::old_member::OldMember;
+use crate::machine::plan::takeover::old_member;
+use crate::machine::survey::{Sight, Survey};
 use crate::machine::takeover::overview::{MemberProgress, Overview, describe};
 use crate::machine::takeover::saved::Unfinished;
 use crate::report::Report;
@@ -69,11 +70,12 @@ impl Local {
         let seen_within = args.duration(&SEEN_WITHIN, DEFAULT_SEEN_WITHIN)?.as_secs();
         let machine = Machine::find(layout.clone(), None, context)?;
         let stage = Transition::of(&layout.trust_state().revoked).filter(|_| machine.is_service);
-        if let Some((command, _)) = Unfinished::find() {
+        let survey = Survey::take(&machine, &[], Sight::Whole, context)?;
+        if let Some((command, _)) = survey.unfinished {
             return Err(command.error());
         }
         // Until the switch, the package's unit has default settings, and the old unit has the member.
-        if stage == Some(Transition::Open) && OldMember::find().is_some() {
+        if stage == Some(Transition::Open) && old_member(&survey).is_some() {
             return Err(Unfinished::TAKEOVER.error());
         }
         let stage = stage.ok_or_else(|| CommandError::Failed(

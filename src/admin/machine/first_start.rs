@@ -3,26 +3,40 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{Args, CommandError, Config, Context, Report, config, context};
+use super::survey::{Sight, Survey};
+use super::{Machine, new_cluster};
+use crate::cert::context::{self, Context};
 use crate::cert::copied_ca;
-use crate::commands::flags::PKI_DIR;
-use crate::machine::new_cluster;
+use crate::cert::machine_set::{Options, make};
+use crate::error::CommandError;
+use crate::report::Report;
+use etcd_base::types::pki_files::DEFAULT_DIR;
 use etcd_config::last_start::read_denial;
+use etcd_config::{self as config, Config};
 use etcd_config::{ClusterState, Service, Tls};
 use etcd_installation::{Advice, CertTask, Lasting, lasting_files, own_unit, starts_server};
+use etcd_pki::certs::Owner;
 use etcd_pki::certs::{Layout, Pki};
 use etcd_storage::datadir;
 
-pub(crate) fn run(args: &Args, context: &Context) -> Result<Report, CommandError> {
-    let mut flags: Vec<_> = super::server_flags(args, None).into_iter().map(Into::into).collect();
-    let dir = args.get(&PKI_DIR).filter(|_| args.is_given(&PKI_DIR));
-    flags.extend(dir.map(|dir| format!("--pki-dir={dir}").into()));
+/// `flags` are the server's.
+pub(crate) fn run(
+    flags: Vec<String>,
+    options: &Options,
+    owner: Option<Owner>,
+    context: &Context,
+) -> Result<Report, CommandError> {
+    let flags = Vec::from_iter(flags.into_iter().map(Into::into));
     let mut launch = config::Launch::new(&flags, context.env.iter().cloned());
     let has_flags = !flags.is_empty() || add_flags_of_own_unit(&mut launch);
     let mut report = Report::default();
     report.set("changed", false.into());
     let prepared = launch.load(datadir::contents).map_err(CommandError::Ended).and_then(|loaded| {
-        prepare(&loaded.config, args, context, &mut report)?;
+        if loaded.config.pki_dir.as_deref() == Some(DEFAULT_DIR.as_ref()) {
+            let machine = Machine::starting(Layout::of(DEFAULT_DIR.as_ref()), launch.clone());
+            Survey::take(&machine, &[], Sight::Sandbox, context)?.check_start()?;
+        }
+        prepare(&loaded.config, options, owner, context, &mut report)?;
         new_cluster::mark(&loaded.config, &mut report);
         Ok(())
     });
@@ -61,7 +75,8 @@ fn add_flags_of_own_unit(launch: &mut config::Launch) -> bool {
 /// Makes the CA and the certificates if `config` needs files that are missing.
 pub(crate) fn prepare(
     config: &Config,
-    args: &Args,
+    options: &Options,
+    owner: Option<Owner>,
     context: &Context,
     report: &mut Report,
 ) -> Result<(), CommandError> {
@@ -101,14 +116,12 @@ pub(crate) fn prepare(
         let hint = format!("etcd-pki.service creates the certificates; see {log}");
         return Err(CommandError::Failed(format!("{dir_name} has no certificates: {hint}")));
     }
-    let pki = Pki::create(layout, context::owner(args.get(&super::OWNER))?, context.now).map_err(
-        |error| {
-            CommandError::Failed(format!(
-                "{error}; the directory must belong to the user that runs etcd; to fix the owner, \
+    let pki = Pki::create(layout, owner, context.now).map_err(|error| {
+        CommandError::Failed(format!(
+            "{error}; the directory must belong to the user that runs etcd; to fix the owner, \
                  run: install -d -o etcd -g etcd -m 0750 {dir_name}"
-            ))
-        },
-    )?;
+        ))
+    })?;
     // The server could delete its revoked files, and have the next start make others.
     if pki.layout().is_separated() && pki.has_revocations()? {
         let file = missing.first().map(|path| path.display().to_string()).unwrap_or_default();
@@ -119,8 +132,7 @@ pub(crate) fn prepare(
         );
         return Err(CommandError::Failed(format!("{file} is missing; {hint}")));
     }
-    let steps =
-        super::make(&pki, config, &super::options(args, &super::Set::default())?, false, report)?;
+    let steps = make(&pki, config, options, false, report)?;
     copied_ca::note(&pki)?;
     report.steps(&steps);
     let admin = pki.layout().admin().certificate;
