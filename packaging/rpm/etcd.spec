@@ -212,6 +212,8 @@ fi
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload >/dev/null 2>&1 || :
 fi
+# After a reboot, nothing else would know of a member that a shell has started.
+/usr/bin/etcd config survey || :
 for database in /var/lib/etcd/member/snap/db /var/lib/etcd/*/member/snap/db; do
   [ ! -f "$database" ] ||
     echo "etcd: found data of the Go etcd in ${database%%/member/*}; etcd converts the data when you start it with the same settings"

@@ -80,14 +80,20 @@ pub fn restore_pki_directories() -> Result<(), String> {
     Ok(())
 }
 
-fn prepare(dir: &Path, user: &ServiceUser) -> io::Result<()> {
-    if is_missing(parent(dir)) {
-        fs::create_dir(parent(dir))?;
-        fs::set_permissions(parent(dir), Permissions::from_mode(0o755))?;
+/// The missing directories above `dir` become root's, and open to all.
+pub(crate) fn create_for(dir: &Path, user: &ServiceUser) -> io::Result<()> {
+    let above = Vec::from_iter(parent(dir).ancestors().take_while(|it| is_missing(it)));
+    for missing in above.into_iter().rev() {
+        fs::create_dir(missing)?;
+        fs::set_permissions(missing, Permissions::from_mode(0o755))?;
     }
+    DirBuilder::new().mode(MODE).create(dir)?;
+    chown(dir, Some(user.uid), Some(user.gid))
+}
+
+fn prepare(dir: &Path, user: &ServiceUser) -> io::Result<()> {
     if is_missing(dir) {
-        DirBuilder::new().mode(MODE).create(dir)?;
-        return chown(dir, Some(user.uid), Some(user.gid));
+        return create_for(dir, user);
     }
     let is_taken = is_to_be_taken(dir, user);
     if is_taken {

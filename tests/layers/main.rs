@@ -34,7 +34,7 @@ const LOWER_MODULES: [(&str, &[&str]); 5] = [
 /// Paths of `src`, each with the modules of its own crate that it must not use.
 const UPPER_MODULES: [(&str, &[&str]); 3] = [
     ("admin/", &["commands"]),
-    ("admin/machine/", &["config"]),
+    ("admin/machine/", &["config", "preflight"]),
     ("admin/cert/", &["config", "machine"]),
 ];
 

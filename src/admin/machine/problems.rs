@@ -1,9 +1,13 @@
 //! What would keep `etcd.service` from starting, as far as this machine's files tell.
 
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+
 use super::key_files::{certificates, key_file_error};
 use super::systemctl;
 use crate::key_advice::advise_for;
-use crate::preflight::settings::loose_directories;
+use etcd_base::files::Account;
+use etcd_config::LooseDirectories;
 use etcd_config::{Config, Loaded, MemberFile};
 use etcd_installation::{Advice, Installation};
 use etcd_pki::certs::Layout;
@@ -70,4 +74,20 @@ fn missing_data(Config { member, .. }: &Config) -> Option<String> {
             member.data_dir
         )
     })
+}
+
+pub(crate) fn loose_directories(config: &Config) -> Vec<String> {
+    if config.hardening.loose_directories != LooseDirectories::Refuse {
+        return Vec::new();
+    }
+    let directories = std::iter::once(&config.member.data_dir).chain(&config.member.wal_dir);
+    let refusals = directories.filter_map(|directory| {
+        let mode = fs::metadata(directory).ok()?.mode() & 0o777;
+        let chmod = Account::of_server().chmod_instruction(directory);
+        let directory = directory.display();
+        (mode & 0o077 != 0).then(|| {
+            format!("{directory} has mode {mode:04o}, and --allow-loose-modes is false: {chmod}")
+        })
+    });
+    refusals.collect()
 }

@@ -5,6 +5,7 @@ use super::member::Member;
 use super::plan::step::{MemberStep, TakeoverStep};
 use super::plan::{self, Facts, Goal, Halt, Plan, Question, Step};
 use super::request::{Action, Request};
+use super::shadowed::shadowing_programs;
 use super::survey::{Sight, Survey};
 use super::takeover::restart::Restart;
 use super::takeover::saved::{Saved, Unfinished};
@@ -228,6 +229,12 @@ impl Run<'_> {
             Goal::Member | Goal::Kept => {
                 report = examined(self.member.take())?.report(goal, &self.facts);
             }
+        }
+        // The operator is about to use these programs with the package's certificates.
+        if self.facts.survey.place.can_take_over() && self.request.action != Action::Rejoin {
+            shadowing_programs(self.context.variable("PATH"))
+                .into_iter()
+                .for_each(|it| report.warn(it));
         }
         Ok(report)
     }

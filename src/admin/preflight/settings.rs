@@ -1,14 +1,11 @@
 //! Loads the settings, and the keys and certificates that they name, as a start would.
 
-use std::fs;
-use std::os::unix::fs::MetadataExt;
-
 use super::report::Report;
 use crate::machine::key_files::{certificates, key_file_error};
-use etcd_base::files::Account;
+use crate::machine::problems::loose_directories;
 use etcd_base::telemetry::metrics::Registry;
 use etcd_config::stack::Layer;
-use etcd_config::{Config, Launch, Loaded, LooseDirectories, Token};
+use etcd_config::{Launch, Loaded, Token};
 use etcd_net::transport::Material;
 use etcd_state::logins::JwtKeys;
 use etcd_storage::datadir;
@@ -67,20 +64,4 @@ fn overrides(file: &str, loaded: &Loaded, report: &mut Report) {
             origins.join(", ")
         ));
     }
-}
-
-pub(crate) fn loose_directories(config: &Config) -> Vec<String> {
-    if config.hardening.loose_directories != LooseDirectories::Refuse {
-        return Vec::new();
-    }
-    let directories = std::iter::once(&config.member.data_dir).chain(&config.member.wal_dir);
-    let refusals = directories.filter_map(|directory| {
-        let mode = fs::metadata(directory).ok()?.mode() & 0o777;
-        let chmod = Account::of_server().chmod_instruction(directory);
-        let directory = directory.display();
-        (mode & 0o077 != 0).then(|| {
-            format!("{directory} has mode {mode:04o}, and --allow-loose-modes is false: {chmod}")
-        })
-    });
-    refusals.collect()
 }

@@ -5,8 +5,10 @@ use std::path::{Path, PathBuf};
 use super::binaries;
 use crate::config::service;
 use crate::key_advice::advise_for;
+use crate::machine::survey::{Found, Survey};
 use crate::machine::systemctl;
 use etcd_base::memory::{self, Limit};
+use etcd_base::types::pki_files::DEFAULT_DIR;
 use etcd_config::Launch;
 use etcd_installation::{Installation, Starter, sees_same_file, server_processes};
 
@@ -26,7 +28,25 @@ impl Source {
         if current.first_setting().is_some() {
             return Ok(Self::of_flags(current.clone()));
         }
-        let without_unit = match service(current)?.inspect(advise_for) {
+        let mut service = service(current)?;
+        // The package's unit has no member yet if a shell or another unit has started one.
+        let has_packages_dir =
+            |it: &Installation| it.pki_dir().as_deref() == Some(DEFAULT_DIR.as_ref());
+        if service.as_ref().is_some_and(has_packages_dir) {
+            let survey = Survey::of_this_machine(&current.variables)?;
+            match survey.hidden_member() {
+                Some(Found { unit: None, process: Some(id), .. }) => return Self::of_process(*id),
+                Some(Found { installation: Some(unit), .. }) => service = Some(unit.clone()),
+                Some(Found { name, data_dir, .. }) => {
+                    return Err(format!(
+                        "the member {name}, with the data in {}, is not running: pass its flags",
+                        data_dir.display()
+                    ));
+                }
+                None => {}
+            }
+        }
+        let without_unit = match service.inspect(advise_for) {
             Some(Installation { starter: Starter::Unit(unit), launch, .. })
                 if unit.wrapper.is_none() =>
             {

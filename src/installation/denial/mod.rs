@@ -10,13 +10,15 @@ mod sandbox;
 mod tests;
 
 use std::fmt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::directories::to_be_prepared;
+use crate::directories::{create_for, to_be_prepared};
 use crate::route::resolve;
 use crate::service_user::{group_id, output};
 use crate::{Installation, ServiceUser};
 use cure::Cure;
+use etcd_base::types::go_formats::io_error;
 use etcd_config::{Directives, Tls, UnitSettings};
 use examiner::Examiner;
 use needs::Use;
@@ -67,9 +69,46 @@ impl Installation {
     /// The same for a member that also reads the files of its settings from before a transition. The
     /// service can write its own record of those, so a cure must not take the paths from there.
     pub fn denial_with_old_files(&self, client: &Tls, peer: &Tls) -> Option<Denial> {
+        self.denial_with([client, peer], &[])
+    }
+
+    /// The same once [`Self::create_directories`] has created these.
+    pub fn denial_with_directories(&self, created: &[PathBuf]) -> Option<Denial> {
+        self.denial_with([&Tls::default(); 2], created)
+    }
+
+    fn denial_with(&self, old_ports: [&Tls; 2], created: &[PathBuf]) -> Option<Denial> {
         let unit = self.unit().filter(|_| self.can_find_denial())?;
         let member = self.sibling("etcd.service").and_then(Result::ok);
-        find(self, unit, member.as_ref(), [client, peer], systemd_version)
+        find(self, unit, member.as_ref(), old_ports, created, systemd_version)
+    }
+
+    /// The directories of the store that are gone, and that lie in one of root's. The unit's sandbox
+    /// opens only directories that exist, so the member could not create them.
+    pub fn missing_directories(&self) -> Vec<PathBuf> {
+        if !self.can_find_denial() {
+            return Vec::new();
+        }
+        // A full load would take the data directory from the member file, which the user writes.
+        let member = self.launch.load_unchecked().member;
+        let dirs =
+            [&member.data_dir].into_iter().chain(&member.wal_dir).map(|dir| self.absolute(dir));
+        let is_roots_to_create = |dir: &PathBuf| {
+            let above = dir.ancestors().find(|it| it.symlink_metadata().is_ok());
+            let is_roots = |it: &Path| it.metadata().is_ok_and(|it| it.is_dir() && it.uid() == 0);
+            above.is_some_and(|above| above != dir && is_roots(above))
+        };
+        dirs.filter(is_roots_to_create).map(|dir| resolve(&dir)).collect()
+    }
+
+    /// Creates directories for the unit's user.
+    pub fn create_directories(&self, dirs: &[PathBuf]) -> Result<(), String> {
+        let Some(unit) = self.unit() else { return Ok(()) };
+        let user = user_of(&unit.directives)?;
+        dirs.iter().try_for_each(|dir| {
+            create_for(dir, &user)
+                .map_err(|error| format!("cannot create {}: {}", dir.display(), io_error(&error)))
+        })
     }
 }
 
@@ -78,6 +117,7 @@ fn find(
     unit: &UnitSettings,
     member: Option<&Installation>,
     old_ports: [&Tls; 2],
+    new_dirs: &[PathBuf],
     systemd_version: fn() -> u32,
 ) -> Option<Denial> {
     let name = unit.service.name();
@@ -93,7 +133,7 @@ fn find(
     };
     let members_unit = member.filter(|_| needs::is_helper(&name));
     let mut examiner = Examiner {
-        prepared: prepared(unit, &user),
+        prepared: [prepared(unit, &user), new_dirs.to_vec()].concat(),
         members_user: members_unit.and_then(|it| user_of(&it.unit()?.directives).ok()),
         may_follow_member: name != "etcd-issuer.service",
         unit: name.clone(),

@@ -26,7 +26,7 @@ fn denial_with(lines: &str, old: &Tls, systemd_version: fn() -> u32) -> Option<S
     let unit = unit.replace("=DIR", &format!("={shown}"));
     fs::write(dir.path().join("etcd.service"), unit).unwrap();
     let on = Installation::of_found(&Service::find(Some(shown)).unwrap()).unwrap();
-    let denial = find(&on, on.unit().unwrap(), None, [old, old], systemd_version)?;
+    let denial = find(&on, on.unit().unwrap(), None, [old, old], &[], systemd_version)?;
     Some(denial.to_string().replace(shown, "DIR"))
 }
 

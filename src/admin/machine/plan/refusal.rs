@@ -153,7 +153,7 @@ fn other_member(other: &Other, request: &Request, survey: &Survey) -> String {
     let only = CertTask::InitCertificates.command(&request.pki_dir);
     let only =
         request.is_init().then(|| format!("To create only a CA and certificates, run `{only}`. "));
-    let dir = Some(&survey.own.separate_dir).filter(|_| !request.names_data_dir());
+    let dir = (!request.names_data_dir()).then_some(&survey.own.separate_dir);
     let flag = dir.map(|dir| format!(" with `--data-dir {}`", shell_path(dir)));
     format!(
         "{found}. This command cannot take that member over, so nothing was changed. {why}. To keep \

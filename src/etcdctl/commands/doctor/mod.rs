@@ -40,6 +40,7 @@ mod service_findings;
 mod standbys;
 mod storage;
 mod survey;
+mod this_machine;
 mod transition;
 mod units;
 
@@ -47,6 +48,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures::join;
+use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::archive::flags::ARCHIVE;
@@ -140,13 +142,7 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
     let urls: Vec<_> = endpoints.map(|endpoint| endpoint.url.clone()).collect();
     let (service, rivals) = local_service(unit, &processes, &urls, deadlines.login).await;
     let layout = former_members::layout(values);
-    let mut survey = match session {
-        Ok(Ok(session)) => Survey::take(&session, service.as_ref(), environment, deadlines).await,
-        Ok(Err(failure)) => {
-            Survey::without_client(failure.message.unwrap_or_default(), environment)
-        }
-        Err(_) => Survey::without_client(NO_ENDPOINTS.to_owned(), environment),
-    };
+    let mut survey = first_survey(session, service.as_ref(), environment, deadlines).await;
     let service = service.filter(|service| service.belongs_to(&survey));
     survey.connection = connection;
     survey.installations =
@@ -181,6 +177,7 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         files,
         handshakes,
         lookups,
+        machine,
     ) = join!(
         survey.complete(deadlines),
         backups::read(sources, cluster, pki_dir, deadlines.end),
@@ -194,12 +191,14 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         blocking(deadlines.end, move || keeper.map(MemberFiles::read)),
         peer_certificates::call(service.as_ref(), peer_urls, deadlines.end),
         names::look_up(hosts, deadlines.end),
+        this_machine::read(has_unit, environment, deadlines.end),
     );
     let service = service.zip(examination);
     let applications = applications.unwrap_or_else(|| vec![Err(backups::LATE.to_owned())]);
     let facts = Facts {
         survey,
         service,
+        machine,
         rivals,
         backups,
         ca_keys,
@@ -216,6 +215,22 @@ async fn run(parsed: &mut Parsed, environment: &Environment) -> Result<(), Failu
         former_members::check(holdings, &facts, &mut report);
     }
     present(report, &facts, format, bundle.as_deref(), log.as_deref())
+}
+
+/// Without a session, the survey only says why there is none.
+async fn first_survey(
+    session: Result<Result<Session, Failure>, Elapsed>,
+    service: Option<&LocalService>,
+    environment: &Environment,
+    deadlines: Deadlines,
+) -> Survey {
+    match session {
+        Ok(Ok(session)) => Survey::take(&session, service, environment, deadlines).await,
+        Ok(Err(failure)) => {
+            Survey::without_client(failure.message.unwrap_or_default(), environment)
+        }
+        Err(_) => Survey::without_client(NO_ENDPOINTS.to_owned(), environment),
+    }
 }
 
 /// What runs this machine's member, and the servers that keep the unit from starting.

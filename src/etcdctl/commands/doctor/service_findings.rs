@@ -9,6 +9,7 @@ use super::quorum::silent_voters;
 use super::report::Report;
 use super::service::{Examination, LocalService, Membership, Start};
 use super::survey::Survey;
+use super::this_machine::ThisMachine;
 use super::units::Units;
 use etcd_admin::checklist::{Finding, Severity};
 use etcd_admin::{Unfinished, is_foreign};
@@ -27,12 +28,10 @@ pub(super) fn check(facts: &Facts, report: &mut Report) -> bool {
         report.add_all(facts.joining.as_ref().map(|(key, on)| unfinished_join(key, false, on)));
         return facts.joining.is_some();
     };
-    // The unit is half written, so any other cure would fail.
-    if let Some((command, blocker)) = service.is_unit().then(Unfinished::find).flatten() {
-        report.add(unfinished_takeover(command, &blocker));
+    let on = &service.installation;
+    if check_machine(&facts.machine, found, on, report) {
         return true;
     }
-    let on = &service.installation;
     settings(service, report);
     if let Some(units) = &found.units {
         units.check(found.start.is_none(), report);
@@ -120,6 +119,24 @@ pub(super) fn check(facts: &Facts, report: &mut Report) -> bool {
         report.add_all(advise(finding, on, found, start, awaited));
     }
     needs_repair || needs_owner
+}
+
+/// Returns whether the unit is half written or is not this machine's member. Any other cure would then
+/// fail, or serve an empty store.
+fn check_machine(
+    machine: &ThisMachine,
+    found: &Examination,
+    on: &Installation,
+    report: &mut Report,
+) -> bool {
+    let is_new = found.start.as_ref().is_some_and(|it| matches!(it.membership, Membership::New));
+    for doubt in machine.doubts.iter().filter(|_| is_new) {
+        report.unchecked(format!("whether this machine has another member: {doubt}"));
+    }
+    let unfinished = machine.unfinished.as_ref();
+    let finding = unfinished.map(|(command, blocker)| unfinished_takeover(*command, blocker));
+    let finding = finding.or_else(|| machine.hidden_member(found.unit.is_active(), on));
+    finding.map(|finding| report.add(finding)).is_some()
 }
 
 /// The name of the member whose files this machine has, if that member responds.

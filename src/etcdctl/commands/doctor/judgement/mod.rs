@@ -10,6 +10,7 @@ use super::report::Report;
 use super::rivals::{self, Rival};
 use super::service::{Examination, LocalService};
 use super::survey::{Probe, Survey};
+use super::this_machine::ThisMachine;
 use super::{
     addresses, applications, backup_settings, clocks, data, forced_start, issuers, logs, members,
     memory, names, other_clusters, peer_port, pods, security, service_findings, standbys, storage,
@@ -22,6 +23,7 @@ pub(super) struct Facts {
     pub(super) survey: Survey,
     /// Set on a member's machine.
     pub(super) service: Option<(LocalService, Examination)>,
+    pub(super) machine: ThisMachine,
     /// The other servers that keep this machine's unit from starting.
     pub(super) rivals: Vec<Rival>,
     pub(super) files: Option<MemberFiles>,
