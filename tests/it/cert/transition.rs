@@ -25,3 +25,8 @@ fn clients_that_follow_the_member_list_move_to_tls_before_the_end() {
 fn a_member_refuses_its_old_command_until_an_abort_and_doctor_names_its_process() {
     passes(include_str!("transition_old_command.sh"));
 }
+
+#[test]
+fn no_empty_store_takes_the_place_of_a_member_that_has_stopped() {
+    passes(include_str!("transition_stopped.sh"));
+}

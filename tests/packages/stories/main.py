@@ -8,6 +8,7 @@ from hosts import set_up_namespaces
 from identity import identify_on_new_cluster
 from lab import Lab
 from life import live_on_three_hosts, live_with_one_issuer
+from rebooted import secure_after_reboots
 from rights import rights_on_new_cluster, rights_on_upgraded_cluster
 from role import run_the_role
 from role_migration import migrate_by_role
@@ -46,6 +47,7 @@ STORIES = {
     "secure_own_ca": secure_own_ca,
     "secure_without_key": secure_without_key,
     "secure_other_setups": secure_other_setups,
+    "secure_rebooted": secure_after_reboots,
     "secure_twice": secure_twice,
     "secure_lost_member": secure_with_a_lost_member,
     "secure_expired": secure_after_expiry,
