@@ -32,21 +32,7 @@ def make_network():
     lines = ["127.0.0.1 localhost"]
     for number, name in enumerate(lasting, 2):
         system("ip", "netns", "add", name)
-        system(
-            "ip",
-            "link",
-            "add",
-            name,
-            "up",
-            "master",
-            "compose",
-            "type",
-            "veth",
-            "peer",
-            "eth0",
-            "netns",
-            name,
-        )
+        system("ip", "link", "add", name, "up", "master", "compose", "type", "veth", "peer", "eth0", "netns", name)
         system("ip", "-n", name, "address", "add", f"10.0.0.{number}/24", "dev", "eth0")
         for device in ("lo", "eth0"):
             system("ip", "-n", name, "link", "set", device, "up")
@@ -65,20 +51,9 @@ def mounts_of(name):
 
 def start(name, *more):
     service, mounts = services[name], mounts_of(name)
-    assert service.keys() <= PLAYED | NOT_PLAYED, (
-        f"{name} has keys that this test does not know"
-    )
-    arguments, network = (
-        [*shlex.split(service["command"]), *more],
-        name if name in lasting else None,
-    )
-    containers[name] = Container(
-        image,
-        arguments,
-        volumes=mounts,
-        variables=service["environment"],
-        network=network,
-    )
+    assert service.keys() <= PLAYED | NOT_PLAYED, f"{name} has keys that this test does not know"
+    arguments, network = [*shlex.split(service["command"]), *more], name if name in lasting else None
+    containers[name] = Container(image, arguments, volumes=mounts, variables=service["environment"], network=network)
     return containers[name]
 
 
@@ -89,16 +64,8 @@ def needs_of(name):
 
 def up(wanted=frozenset(services)):
     """Starts what does not run, as many at once as their dependencies allow."""
-    started = {
-        name
-        for name, container in containers.items()
-        if container.process.poll() is None
-    }
-    while due := [
-        name
-        for name in sorted(wanted - started)
-        if services[name]["depends_on"].keys() <= started
-    ]:
+    started = {name for name, container in containers.items() if container.process.poll() is None}
+    while due := [name for name in sorted(wanted - started) if services[name]["depends_on"].keys() <= started]:
         for name in due:
             for other, dependency in services[name]["depends_on"].items():
                 if dependency["condition"] == "service_completed_successfully":
@@ -117,9 +84,7 @@ def is_healthy(name):
 
 
 def etcdctl(name, *words):
-    return eventually(
-        f"etcdctl {words} in {name}", lambda: containers[name].run("etcdctl", *words)
-    )
+    return eventually(f"etcdctl {words} in {name}", lambda: containers[name].run("etcdctl", *words))
 
 
 def compose_exec(*words):
@@ -130,21 +95,12 @@ def compose_exec(*words):
 def compose_run(name, command, more_mounts):
     """Runs `command` in place of the service's and under its name, on a terminal at which the operator answers yes."""
     flags = shlex.split(services[name]["command"])[1:]
-    assert command[-len(flags) :] == flags, (
-        f"the manual does not repeat the flags of {name}"
-    )
+    assert command[-len(flags) :] == flags, f"the manual does not repeat the flags of {name}"
     up(needs_of(name))
     mounts, variables = mounts_of(name) | more_mounts, services[name]["environment"]
     keyboard, terminal = os.openpty()
     os.write(keyboard, b"y\n")
-    container = Container(
-        image,
-        command,
-        volumes=mounts,
-        variables=variables,
-        network=name,
-        stdin=terminal,
-    )
+    container = Container(image, command, volumes=mounts, variables=variables, network=name, stdin=terminal)
     container.wait()
     told = container.output()
     assert "rejoin by themselves" in told or "knows of no other members" in told, told
@@ -156,9 +112,7 @@ def compose_run(name, command, more_mounts):
 def follow(heading):
     """Performs the commands under a heading of the manual, as they are printed."""
     page = (OUTPUTS["SOURCE"] / "docs/deploy/containers.md").read_text()
-    block = re.search(
-        r"(?ms)^```sh compose\n(.*?)^```", page.split(f"\n### {heading}\n")[1]
-    )[1]
+    block = re.search(r"(?ms)^```sh compose\n(.*?)^```", page.split(f"\n### {heading}\n")[1])[1]
     for line in block.replace("\\\n", "").splitlines():
         words = [word.replace("$PWD", str(workdir)) for word in shlex.split(line)]
         match words:
@@ -174,17 +128,7 @@ def follow(heading):
             case ["docker", "compose", "cp", source, "."]:
                 # All containers share the image's files here. The copy keeps its mode, and belongs to the operator.
                 shutil.copy(image.root / source.split(":/")[1], workdir)
-            case [
-                "docker",
-                "compose",
-                "run",
-                "--rm",
-                "--use-aliases",
-                "--volume",
-                volume,
-                name,
-                *command,
-            ]:
+            case ["docker", "compose", "run", "--rm", "--use-aliases", "--volume", volume, name, *command]:
                 source, target = volume.split(":", 1)
                 compose_run(name, command, {target: pathlib.Path(source)})
             case ["docker", "compose", "run", "--rm", "--use-aliases", name, *command]:
@@ -198,12 +142,7 @@ def on_host(program, *words):
     folder = image.volume("/client")
     for file in ("clients/app.crt", "clients/app.key", "ca.crt"):
         shutil.copy(volumes["ca"] / "pki" / file, folder)
-    command = [
-        "nsenter",
-        "--net=/run/netns/etcd1",
-        image.root / "usr/bin" / program,
-        *words,
-    ]
+    command = ["nsenter", "--net=/run/netns/etcd1", image.root / "usr/bin" / program, *words]
     return subprocess.check_output(command, cwd=folder, text=True, timeout=60)
 
 
@@ -214,17 +153,11 @@ def check_output(section, run=compose_exec):
 
 def voters():
     members = json.loads(etcdctl("etcd3", "member", "list", "-w", "json"))["members"]
-    return {
-        member["name"]: member["ID"]
-        for member in members
-        if "name" in member and not member.get("isLearner")
-    }
+    return {member["name"]: member["ID"] for member in members if "name" in member and not member.get("isLearner")}
 
 
 def revision():
-    return json.loads(etcdctl("etcd3", "get", "foo", "-w", "json"))["header"][
-        "revision"
-    ]
+    return json.loads(etcdctl("etcd3", "get", "foo", "-w", "json"))["header"]["revision"]
 
 
 def all_serve_foo():
@@ -246,19 +179,10 @@ def starts_with_mutual_tls():
     check_output("deploy/containers.md#compose")
     all_serve_foo()
     get = ["--endpoints=https://localhost:2379", f"--cacert={PKI}/ca.crt", "get", "foo"]
-    etcdctl(
-        "etcd1",
-        f"--cert={PKI}/clients/admin.crt",
-        f"--key={PKI}/clients/admin.key",
-        *get,
-    )
-    assert containers["etcd1"].run("etcdctl", "--command-timeout=1s", *get) is None, (
-        "served without a certificate"
-    )
+    etcdctl("etcd1", f"--cert={PKI}/clients/admin.crt", f"--key={PKI}/clients/admin.key", *get)
+    assert containers["etcd1"].run("etcdctl", "--command-timeout=1s", *get) is None, "served without a certificate"
     for name in MEMBERS:
-        assert not (volumes[f"{name}-pki"] / "ca").exists(), (
-            "a member has the keys of the CAs"
-        )
+        assert not (volumes[f"{name}-pki"] / "ca").exists(), "a member has the keys of the CAs"
     assert containers["issuer"].run("etcd", "cert", "issue", "client", "app")
     check_output("deploy/containers.md#connect-a-client", on_host)
 
@@ -266,45 +190,26 @@ def starts_with_mutual_tls():
 def mends_a_lost_volume():
     root, old = (volumes["etcd1-pki"] / "ca.crt").read_text(), voters()
     lose_data("etcd1")
-    eventually(
-        "etcd1 votes under a new ID",
-        lambda: len(new := voters()) == 3 and new["etcd1"] != old["etcd1"],
-    )
+    eventually("etcd1 votes under a new ID", lambda: len(new := voters()) == 3 and new["etcd1"] != old["etcd1"])
     all_serve_foo()
-    assert (volumes["etcd1-pki"] / "ca.crt").read_text() == root, (
-        "the second `up` has replaced the CA"
-    )
+    assert (volumes["etcd1-pki"] / "ca.crt").read_text() == root, "the second `up` has replaced the CA"
 
 
 def renews_certificates():
     """New CAs make every certificate due at once."""
-    files = [
-        volumes[f"{name}-pki"] / file
-        for name in MEMBERS
-        for file in ("server.crt", "peer.crt")
-    ]
+    files = [volumes[f"{name}-pki"] / file for name in MEMBERS for file in ("server.crt", "peer.crt")]
     old = {file: file.read_text() for file in files}
     rotate = ["etcd", "cert", "rotate-ca", "start", "--endpoints=https://etcd1:2379"]
     eventually("the CAs are replaced", lambda: containers["issuer"].run(*rotate))
-    eventually(
-        "the members renew their certificates",
-        lambda: all(file.read_text() != old[file] for file in files),
-    )
+    eventually("the members renew their certificates", lambda: all(file.read_text() != old[file] for file in files))
     all_serve_foo()
 
 
 def founds_nothing_without(*names):
     lose_data(*names)
     for name in names:
-        eventually(
-            f"{name} waits",
-            lambda name=name: (
-                "cannot rejoin the cluster yet" in containers[name].output()
-            ),
-        )
-        assert not list(volumes[f"{name}-data"].glob("*/member/snap")), (
-            f"{name} has begun a store"
-        )
+        eventually(f"{name} waits", lambda name=name: "cannot rejoin the cluster yet" in containers[name].output())
+        assert not list(volumes[f"{name}-data"].glob("*/member/snap")), f"{name} has begun a store"
 
 
 def all_are_back():
@@ -328,10 +233,7 @@ def survives_a_forced_start():
     for name in lasting:
         containers[name].stop()
     start("etcd3", "--force-new-cluster")
-    eventually(
-        "etcd3 serves alone",
-        lambda: "ready to serve client requests" in containers["etcd3"].output(),
-    )
+    eventually("etcd3 serves alone", lambda: "ready to serve client requests" in containers["etcd3"].output())
     containers["etcd3"].stop()
     up()
     all_are_back()

@@ -24,26 +24,17 @@ KUBEADM = f"""etcd --advertise-client-urls=https://127.0.0.1:2379 --cert-file={P
 
 def fetch(url, body=None):
     try:
-        return (
-            urllib.request.build_opener(urllib.request.ProxyHandler({}))
-            .open(url, body, timeout=10)
-            .read()
-        )
+        return urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, body, timeout=10).read()
     except OSError:
         return None
 
 
 def write_go_store():
     store = image.folder / "go.etcd"
-    with subprocess.Popen(
-        [go_etcd, f"--data-dir={store}"], env={}, stderr=subprocess.DEVNULL
-    ) as server:
+    with subprocess.Popen([go_etcd, f"--data-dir={store}"], env={}, stderr=subprocess.DEVNULL) as server:
         try:
             put = json.dumps({"key": "Zm9v", "value": "YmFy"}).encode()
-            eventually(
-                "the Go etcd takes foo=bar",
-                lambda: fetch("http://127.0.0.1:2379/v3/kv/put", put),
-            )
+            eventually("the Go etcd takes foo=bar", lambda: fetch("http://127.0.0.1:2379/v3/kv/put", put))
         finally:
             server.terminate()
     return store
@@ -57,25 +48,18 @@ def with_go_store(below, owner):
 
 
 def serves_foo(container, *flags):
-    assert eventually(
-        "foo is read",
-        lambda: container.run("etcdctl", *flags, "get", "foo", "-w", "json"),
-    ).count("YmFy")
+    assert eventually("foo is read", lambda: container.run("etcdctl", *flags, "get", "foo", "-w", "json")).count("YmFy")
     container.stop()
 
 
 def programs_run():
     for word in ("etcd", "/usr/local/bin/etcd", "/usr/bin/etcd"):
         assert "etcd Version" in Container(image, [word, "--version"]).wait()
-        assert (
-            "etcd Version" in Container(image, ["--version"], entrypoint=[word]).wait()
-        )
+        assert "etcd Version" in Container(image, ["--version"], entrypoint=[word]).wait()
     for word in ("etcdctl", "etcdutl", "/usr/local/bin/etcdctl", "/usr/bin/etcdutl"):
         assert " version" in Container(image, [word, "version"]).wait()
     assert "etcd Version" in Container(image, ["--version"]).wait()
-    assert "is not a valid flag" in Container(
-        image, ["etcd"], entrypoint=["etcd"]
-    ).wait(1)
+    assert "is not a valid flag" in Container(image, ["etcd"], entrypoint=["etcd"]).wait(1)
     discovery = Container(image, ["discovery", "serve"])
     eventually("discovery serves", lambda: fetch("http://127.0.0.1:8087/new?size=1"))
     discovery.stop()
@@ -85,13 +69,8 @@ def keeps_its_own_data():
     alone = Container(image)
     eventually("foo is written", lambda: alone.run("etcdctl", "put", "foo", "bar"))
     process = pathlib.Path(f"/proc/{alone.pid()}")
-    assert (process / "comm").read_text() == "etcd\n" and "Uid:\t65532\t" in (
-        process / "status"
-    ).read_text()
-    eventually(
-        "a snapshot is saved",
-        lambda: alone.run("etcdctl", "snapshot", "save", "/tmp/foo.db") is not None,
-    )
+    assert (process / "comm").read_text() == "etcd\n" and "Uid:\t65532\t" in (process / "status").read_text()
+    eventually("a snapshot is saved", lambda: alone.run("etcdctl", "snapshot", "save", "/tmp/foo.db") is not None)
     alone.stop()
     volume = alone.volumes[VOLUME]
     assert os.listdir(volume) == ["data"]
@@ -99,9 +78,7 @@ def keeps_its_own_data():
     # Data that lies in the volume is found in spite of such a file.
     (volume / "etcd.yml").write_text("data-dir: /var/etcd/data\n")
     serves_foo(Container(image, ["--config-file=etcd.yml"], volumes=alone.volumes))
-    Container(
-        image, ["etcdutl", "snapshot", "restore", "/tmp/foo.db"], volumes=alone.volumes
-    ).wait()
+    Container(image, ["etcdutl", "snapshot", "restore", "/tmp/foo.db"], volumes=alone.volumes).wait()
     shown = Container(image, ["config", "show"], volumes=alone.volumes).wait()
     assert f"{VOLUME}/data and {VOLUME}/default.etcd each hold data" in shown
 
@@ -110,11 +87,7 @@ def finds_the_data_of_the_go_etcd():
     of_root = {VOLUME: with_go_store("default.etcd", 0)}
     assert "-root" in Container(image, volumes=of_root).wait(1)
     serves_foo(Container(root_image, ["/usr/local/bin/etcd"], volumes=of_root))
-    serves_foo(
-        Container(
-            image, entrypoint=["etcd"], volumes={VOLUME: with_go_store(".", 65532)}
-        )
-    )
+    serves_foo(Container(image, entrypoint=["etcd"], volumes={VOLUME: with_go_store(".", 65532)}))
     serves_foo(Container(root_image, volumes={"/default.etcd": with_go_store(".", 0)}))
     # An engine makes mount points in the container's own layer; here they are in the image.
     (root_image.root / "default.etcd").rmdir()
@@ -125,20 +98,11 @@ def finds_the_data_of_the_go_etcd():
 
 def runs_in_the_static_pod_of_kubeadm():
     volumes = {VOLUME: with_go_store(".", 0), PKI: root_image.volume(PKI)}
-    Container(
-        root_image, ["cert", "init", f"--pki-dir={PKI}"], volumes={PKI: volumes[PKI]}
-    ).wait()
+    Container(root_image, ["cert", "init", f"--pki-dir={PKI}"], volumes={PKI: volumes[PKI]}).wait()
     pod = Container(root_image, entrypoint=KUBEADM, volumes=volumes)
     for probe in ("livez", "readyz", "health"):
-        eventually(
-            f"{probe} passes",
-            lambda probe=probe: fetch(f"http://127.0.0.1:2381/{probe}"),
-        )
-    tls = [
-        f"--cacert={PKI}/ca.crt",
-        f"--cert={PKI}/clients/admin.crt",
-        f"--key={PKI}/clients/admin.key",
-    ]
+        eventually(f"{probe} passes", lambda probe=probe: fetch(f"http://127.0.0.1:2381/{probe}"))
+    tls = [f"--cacert={PKI}/ca.crt", f"--cert={PKI}/clients/admin.crt", f"--key={PKI}/clients/admin.key"]
     serves_foo(pod, "--endpoints=https://127.0.0.1:2379", *tls)
     assert (volumes[VOLUME] / "set-aside").is_dir()
 

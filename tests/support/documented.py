@@ -17,9 +17,7 @@ def commands_of(page, word):
 
 def mismatch(section, run):
     """Passes the last command of a procedure to `run`, and says how the output differs from the manual, if it does."""
-    [sample] = [
-        sample for sample in OUTPUTS["all_samples"]() if sample.scope == section
-    ]
+    [sample] = [sample for sample in OUTPUTS["all_samples"]() if sample.scope == section]
     printed = run(*shlex.split(sample.commands.splitlines()[-1]))
     reason = OUTPUTS["difference"](sample.shown, printed)
     return reason and f"{sample.location}: {reason}\nThe command printed:\n{printed}"

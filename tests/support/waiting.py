@@ -3,9 +3,7 @@
 import time
 
 
-def poll(
-    what, attempt, seconds, *, pause, failure=AssertionError, retried=(), accepts=bool
-):
+def poll(what, attempt, seconds, *, pause, failure=AssertionError, retried=(), accepts=bool):
     """Returns the first result of `attempt` that is accepted, or raises `failure` after `seconds`.
 
     The exceptions in `retried` count as failed attempts.

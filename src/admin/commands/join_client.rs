@@ -164,7 +164,11 @@ fn complete_client(
     };
     report.files(&steps, layout.dir());
     report_client(login, layout, &mut report);
-    let trial = role::trial_command(role::in_file(&login.files(layout).certificate));
+    let role = role::in_file(&login.files(layout).certificate);
+    if let Some(role) = role {
+        report.say(format!("The certificate is for {:?} ({role}).", login.name));
+    }
+    let trial = role::trial_command(role);
     if is_in_home {
         report.next(&[format!(
             "test the connection (etcdctl finds and renews the certificate automatically):\netcdctl {trial}"

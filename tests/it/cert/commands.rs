@@ -169,7 +169,7 @@ fn only_init_force_replaces_existing_files() {
     let before = certs.contents();
     certs.run(&["issue", "client", "admin"]).good();
     assert!(certs.contents() == before, "an issued certificate was replaced");
-    let forced = certs.run(&["init", "--force"]).good();
+    let forced = certs.run(&["init", "--force", "--verbose"]).good();
     assert!(!forced.stdout.contains("kept"), "{}", forced.stdout);
     for (path, bytes) in before.iter().filter(|(path, _)| is_of_set(&certs, path)) {
         assert!(std::fs::read(path).unwrap() != *bytes, "{} is the old one", path.display());

@@ -121,7 +121,7 @@ fn two_tokens_and_two_joins_make_three_voters() {
     joins(0).good();
     // A join can be repeated with the same keys, but a spent token is refused for other keys.
     let again = joins(0).good();
-    assert!(again.stdout.contains("kept"), "{}", again.stdout);
+    assert!(again.stdout.contains("nothing was changed"), "{}", again.stdout);
     let thief = join(&certs.home.path("thief"), &tokens[0], &[]);
     assert!(thief.stderr.contains("was used already"), "{}", thief.stderr);
     std::thread::scope(|scope| {

@@ -87,7 +87,7 @@ fn init_only_reads_a_configuration_file_of_the_operator() {
     let home = Home::new();
     let settings = "advertise-client-urls: https://db1.example.org:2379\n";
     let file = home.write("etcd.conf.yml", settings);
-    assert!(home.ok(INIT).contains(", db1.example.org"));
+    assert!(home.ok(&format!("{INIT} --verbose")).contains(", db1.example.org"));
     assert_eq!(fs::read_to_string(file).unwrap(), settings);
 }
 

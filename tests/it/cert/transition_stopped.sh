@@ -23,7 +23,7 @@ prints 'found the member db1' etcd config survey
 stop_old
 files >before
 refuses "$hides" before_start
-says "\`cd $top && /usr/bin/etcd --name db1 --data-dir data\`"
+says "\`cd $top && $top/etcd --name db1 --data-dir data\`"
 for command in init 'init --now' 'init --now --dry-run' 'init --force --now'; do
   # shellcheck disable=SC2086 # the command is split into words
   refuses "$hides" etcd $command

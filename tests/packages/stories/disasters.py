@@ -9,32 +9,18 @@ from pathlib import Path
 
 from hosts import WORK, eventually, power_off, power_on, require
 from lab import OUTSIDE, Lab, Machine, block, chapter, copy
-from life import (
-    archive_goes_on,
-    five_commands,
-    is_only_member,
-    one_node_with_data,
-    users_on,
-)
+from life import archive_goes_on, five_commands, is_only_member, one_node_with_data, users_on
 from setups import token_in
 
 # What the operator keeps away from the machines.
 SAFE = WORK / "safe"
 
 
-def recover_on(
-    host: Machine, name: str, edit: Callable[[str], str] = str, *, compared: bool = True
-) -> None:
+def recover_on(host: Machine, name: str, edit: Callable[[str], str] = str, *, compared: bool = True) -> None:
     """A block is played without a terminal, so the confirmation is a flag."""
-    host.play(
-        name,
-        edit=lambda text: re.sub(r"(?m)^etcd recover.*", r"\g<0> --yes", edit(text)),
-        compared=compared,
-    )
+    host.play(name, edit=lambda text: re.sub(r"(?m)^etcd recover.*", r"\g<0> --yes", edit(text)), compared=compared)
     is_only_member(host)
-    host.fails(
-        "grep -Ei '^[^#]*(force.new|standby)' /etc/etcd/etcd.conf /etc/etcd/etcd.conf.yml"
-    )
+    host.fails("grep -Ei '^[^#]*(force.new|standby)' /etc/etcd/etcd.conf /etc/etcd/etcd.conf.yml")
 
 
 def serves_nothing(host: Machine) -> None:
@@ -50,9 +36,7 @@ def switch_on(*hosts: Machine) -> None:
 
 def join_new_host(lab: Lab, number: int, issuer: Machine) -> Machine:
     (host,) = lab.booted(number)
-    host.run(
-        f"etcd cert join {issuer.token(f'--role member --name {host.name} --can-issue')} --now"
-    )
+    host.run(f"etcd cert join {issuer.token(f'--role member --name {host.name} --can-issue')} --now")
     return host
 
 
@@ -68,11 +52,7 @@ def backups_of(host: Machine, pattern: str = "etcd-*.db") -> list[Path]:
 
 
 def save_trust_of(host: Machine) -> None:
-    copy(
-        SAFE,
-        host.path("/etc/etcd/pki/client-ca.crt"),
-        host.path("/etc/etcd/pki/client.crl"),
-    )
+    copy(SAFE, host.path("/etc/etcd/pki/client-ca.crt"), host.path("/etc/etcd/pki/client.crl"))
 
 
 @chapter
@@ -85,10 +65,7 @@ def go_back_before_mistake(lab: Lab) -> None:
     seen = db1.revision_after("get first")
     db3.fails("etcd recover --yes", "a quorum still serves")
     recover_on(db3, "recover-archive", lambda text: text.replace("10m ago", moment))
-    require(
-        db3.revision_after("get first") >= seen + 1_000_000_000,
-        "the revision has not moved ahead",
-    )
+    require(db3.revision_after("get first") >= seen + 1_000_000_000, "the revision has not moved ahead")
     for host in (db1, db2):
         serves_nothing(host)
     for host in (db1, db2):
@@ -107,18 +84,14 @@ def lose_two_machines(lab: Lab) -> None:
     eventually(db2.fails, "etcdctl doctor", "etcd recover")
     recover_on(db2, "recover-store")
     eventually(db2.fails, "etcdctl doctor", "since it was recovered or restored")
-    db2.run(
-        "echo BACKUP_KEEP=0 >/etc/etcd/backup.conf; systemctl start etcd-backup || rm /etc/etcd/backup.conf"
-    )
+    db2.run("echo BACKUP_KEEP=0 >/etc/etcd/backup.conf; systemctl start etcd-backup || rm /etc/etcd/backup.conf")
     eventually(db2.fails, "etcdctl doctor", "etcd-backup.service has failed")
     db2.run("etcd recover | grep 'already the only member'")
     join_new_host(lab, 1, db2)
     switch_on(db3)
     serves_nothing(db3)
     db3.run("systemctl stop etcd-archive && echo BACKUP_KEEP=0 >/etc/etcd/backup.conf")
-    db3.run(
-        "systemctl start --job-mode=ignore-dependencies etcd-backup || rm /etc/etcd/backup.conf"
-    )
+    db3.run("systemctl start --job-mode=ignore-dependencies etcd-backup || rm /etc/etcd/backup.conf")
     db3.play("rejoin")
     db3.fails("systemctl is-failed etcd-backup")
     eventually(db3.run, "systemctl is-active etcd-archive")
@@ -127,10 +100,7 @@ def lose_two_machines(lab: Lab) -> None:
 
 def shows_standby(host: Machine) -> None:
     report = host.attempt("etcdctl doctor").stdout
-    require(
-        fnmatchcase(report, "1 machine may fail*The standby dr1 is up to date*"),
-        f"on {host.name}: {report}",
-    )
+    require(fnmatchcase(report, "1 machine may fail*The standby dr1 is up to date*"), f"on {host.name}: {report}")
 
 
 @chapter
@@ -147,10 +117,7 @@ def lose_first_site(lab: Lab) -> None:
     switch_on(*lab.three())
     for host in lab.three():
         serves_nothing(host)
-        require(
-            "ready to serve" not in host.log_since_boot(),
-            f"{host.name} has served since its boot",
-        )
+        require("ready to serve" not in host.log_since_boot(), f"{host.name} has served since its boot")
     for host in lab.three():
         host.play("rejoin")
     standby.play("rejoin-by-token", token_in(db1.play("token-for-standby")))
@@ -166,19 +133,12 @@ def recover_in_steps(lab: Lab) -> None:
     # A machine that has only the CAs must not start empty.
     host.fails("systemctl start etcd")
     eventually(host.fails, "etcdctl doctor", "etcd recover BACKUP")
-    recover_on(
-        host,
-        "recover-in-steps",
-        lambda _: later.replace(lab[1].address, host.address),
-        compared=False,
-    )
+    recover_on(host, "recover-in-steps", lambda _: later.replace(lab[1].address, host.address), compared=False)
     host.crash()
 
 
 def has_backups(host: Machine, count: int) -> None:
-    require(
-        len(backups_of(host)) >= count, f"{host.name} has fewer than {count} backups"
-    )
+    require(len(backups_of(host)) >= count, f"{host.name} has fewer than {count} backups")
 
 
 @chapter
@@ -187,12 +147,7 @@ def recover_after_early_start(lab: Lab) -> None:
     host.run("systemctl start etcd")
     eventually(host.run, "etcdctl get first")
     eventually(has_backups, host, 1)
-    recover_on(
-        host,
-        "recover-all",
-        lambda text: text.replace(lab[1].address, host.address),
-        compared=False,
-    )
+    recover_on(host, "recover-all", lambda text: text.replace(lab[1].address, host.address), compared=False)
     # The backup of the empty store must not stand for the recovered data.
     eventually(has_backups, host, 2)
     host.crash()
@@ -209,10 +164,7 @@ def lose_all_machines(lab: Lab) -> None:
     recover_after_early_start(lab)
     db1 = new_host_with(lab, 1, "backup.db", "root.key")
     db1.fails("etcd recover /root/backup.db --yes", "add --root-key")
-    require(
-        block("recover-all").read_text().count("\n") == 1,
-        "the manual has not one command",
-    )
+    require(block("recover-all").read_text().count("\n") == 1, "the manual has not one command")
     recover_on(db1, "recover-all")
     db1.run("etcdctl user list && systemctl start etcd-backup.service")
     for number in (2, 3):

@@ -7,18 +7,7 @@ import threading
 
 from client import Client
 from hosts import LAYERS, WIRE, Host, eventually, power_on, require
-from lab import (
-    BUILT,
-    CLIENT,
-    CLIENT_FILES,
-    OUTSIDE,
-    PROGRAMS,
-    Lab,
-    Machine,
-    block,
-    chapter,
-    copy,
-)
+from lab import BUILT, CLIENT, CLIENT_FILES, OUTSIDE, PROGRAMS, Lab, Machine, block, chapter, copy
 from setups import CA_KEY_USAGE
 
 NETWORK = "atomic.io/network/config"
@@ -35,9 +24,7 @@ def v2_put(host: Machine, path: str, data: str) -> None:
 
 
 def v2_nodes(host: Machine) -> str:
-    nodes = OUTSIDE.run(
-        v2_request(host, "?recursive=true&sorted=true&quorum=true", "--fail")
-    )
+    nodes = OUTSIDE.run(v2_request(host, "?recursive=true&sorted=true&quorum=true", "--fail"))
     return re.sub(r'"ttl":\d*,', "", nodes)
 
 
@@ -56,9 +43,7 @@ class Watcher(threading.Thread):
         for host in itertools.cycle(self.hosts):
             if self.stopped.is_set():
                 return
-            response = OUTSIDE.attempt(
-                v2_request(host, f"{NETWORK}?quorum=true", "--include")
-            )
+            response = OUTSIDE.attempt(v2_request(host, f"{NETWORK}?quorum=true", "--include"))
             if response.returncode:
                 self.stopped.wait(0.3)
                 continue
@@ -70,18 +55,14 @@ class Watcher(threading.Thread):
     def gets(self, value: str) -> None:
         def put() -> None:
             v2_put(self.hosts[1], NETWORK, f"value={value}")
-            require(
-                f'"value":"{value}"' in self.watched, f"the watcher has not got {value}"
-            )
+            require(f'"value":"{value}"' in self.watched, f"the watcher has not got {value}")
 
         eventually(put)
         self.nodes = v2_nodes(self.hosts[1])
 
     def finds_its_nodes(self, host: Machine) -> None:
         nodes = v2_nodes(host)
-        require(
-            nodes == self.nodes, f"{host.name} has the nodes {nodes}, not {self.nodes}"
-        )
+        require(nodes == self.nodes, f"{host.name} has the nodes {nodes}, not {self.nodes}")
 
 
 def use_old_gateway(lab: Lab) -> None:
@@ -91,9 +72,7 @@ def use_old_gateway(lab: Lab) -> None:
     def connect_to_old_gateway(host: Host, timeout: float) -> Client:
         client = connect(host, timeout)
         request = client.connection.request
-        client.connection.request = lambda method, path, *rest: request(
-            method, path.replace("v3", "v3beta"), *rest
-        )
+        client.connection.request = lambda method, path, *rest: request(method, path.replace("v3", "v3beta"), *rest)
         return client
 
     lab.connect = connect_to_old_gateway
@@ -111,49 +90,23 @@ def old_settings(host: Machine, ca: str) -> list[str]:
     files = {ca: "ca.crt", "CERT": "writer.crt", "KEY": "writer.key"}
     settings = [
         f"NAME={host.name}",
-        *(
-            f"{use}_CLIENT_URLS=https://{host.address}:2379"
-            for use in ("LISTEN", "ADVERTISE")
-        ),
-        *(
-            f"{use}_PEER_URLS=https://{host.address}:2380"
-            for use in ("LISTEN", "INITIAL_ADVERTISE")
-        ),
+        *(f"{use}_CLIENT_URLS=https://{host.address}:2379" for use in ("LISTEN", "ADVERTISE")),
+        *(f"{use}_PEER_URLS=https://{host.address}:2380" for use in ("LISTEN", "INITIAL_ADVERTISE")),
         "INITIAL_CLUSTER=db1=https://10.0.0.5:2380,db2=https://10.0.0.6:2380,db3=https://10.0.0.7:2380",
-        *(
-            f"{side}{part}_FILE=/etc/etcd/ssl/{file}"
-            for side in ("", "PEER_")
-            for part, file in files.items()
-        ),
+        *(f"{side}{part}_FILE=/etc/etcd/ssl/{file}" for side in ("", "PEER_") for part, file in files.items()),
     ]
     return [f"ETCD_{setting}" for setting in settings]
 
 
 def install_centos_etcd(host: Machine) -> None:
-    mounts = {
-        "/srv/etcd": BUILT / "first",
-        "/srv/theirs": BUILT / "stand-ins/RPMS",
-        "/root/etcd": PROGRAMS / "etcd",
-    }
-    host.nspawn_options = [
-        f"--bind-ro={source}:{inside}" for inside, source in mounts.items()
-    ]
-    host.write(
-        "/etc/yum.repos.d/base.repo",
-        "[base]\nname=base\nbaseurl=file:///srv/theirs\ngpgcheck=0\n",
-    )
+    mounts = {"/srv/etcd": BUILT / "first", "/srv/theirs": BUILT / "stand-ins/RPMS", "/root/etcd": PROGRAMS / "etcd"}
+    host.nspawn_options = [f"--bind-ro={source}:{inside}" for inside, source in mounts.items()]
+    host.write("/etc/yum.repos.d/base.repo", "[base]\nname=base\nbaseurl=file:///srv/theirs\ngpgcheck=0\n")
     power_on(host)
     host.run("yum --quiet install etcd")
     copy(host.path("/etc/etcd/ssl"), CLIENT)
-    host.append(
-        "/etc/etcd/etcd.conf",
-        *old_settings(host, "CA"),
-        "ETCD_DEBUG=false",
-        "ETCD_LOG_OUTPUT=default",
-    )
-    host.run(
-        "chown -R etcd: /etc/etcd/ssl && systemctl daemon-reload && systemctl start --no-block etcd"
-    )
+    host.append("/etc/etcd/etcd.conf", *old_settings(host, "CA"), "ETCD_DEBUG=false", "ETCD_LOG_OUTPUT=default")
+    host.run("chown -R etcd: /etc/etcd/ssl && systemctl daemon-reload && systemctl start --no-block etcd")
 
 
 def new_centos_host(lab: Lab, number: int) -> Machine:
@@ -167,10 +120,7 @@ def new_centos_host(lab: Lab, number: int) -> Machine:
 def nothing_is_lost(lab: Lab, watcher: Watcher, members: str, version: str) -> None:
     lab.is_whole(*lab.three())
     for host in lab.three():
-        require(
-            f", {version}" in host.ask("endpoint status"),
-            f"{host.name} does not run etcd {version}",
-        )
+        require(f", {version}" in host.ask("endpoint status"), f"{host.name} does not run etcd {version}")
         eventually(watcher.finds_its_nodes, host)
         OUTSIDE.fails(f"{CURL} https://{host.address}:2379/version")
     require(lab[1].ask("member list") == members, "the members have changed")
@@ -184,10 +134,7 @@ def refuses_plain_update(host: Machine) -> None:
     before = host.run(installation)
     host.fails("grep -F .gopclntab /usr/bin/etcd")
     host.fails("yum update", "REPLACE_GO_ETCD=yes yum update etcd")
-    require(
-        host.run(installation) == before,
-        f"{host.name} has another package, process, unit or setting",
-    )
+    require(host.run(installation) == before, f"{host.name} has another package, process, unit or setting")
 
 
 def move_three_hosts(lab: Lab) -> None:
@@ -230,7 +177,4 @@ def move_three_hosts(lab: Lab) -> None:
     watcher.join()
     for host in hosts:
         host.has_every_write()
-    require(
-        not re.search(r"(?m)^HTTP/[0-9.]+ 404", watcher.read),
-        "the watcher has found its key missing",
-    )
+    require(not re.search(r"(?m)^HTTP/[0-9.]+ 404", watcher.read), "the watcher has found its key missing")

@@ -15,11 +15,7 @@ class Holder:
         self.name = name
         self.directory = HOLDERS / (directory or name)
         self.certificate = self.directory / f"clients/{name}.crt"
-        self.files = (
-            self.directory / "ca.crt",
-            self.certificate,
-            self.certificate.with_suffix(".key"),
-        )
+        self.files = (self.directory / "ca.crt", self.certificate, self.certificate.with_suffix(".key"))
 
     def renewal(self, issuer: Machine | None = None) -> str:
         flag = f"--issuer https://{issuer.address}:2382" if issuer else ""
@@ -32,29 +28,21 @@ class Holder:
     def is_shut_out(self, *hosts: Machine) -> None:
         """By the TLS alert, so that a host which is only slow or down does not count."""
         for host in hosts:
-            eventually(
-                OUTSIDE.fails,
-                host.etcdctl("--command-timeout=1s member list", self.files),
-                "revoked",
-            )
+            eventually(OUTSIDE.fails, host.etcdctl("--command-timeout=1s member list", self.files), "revoked")
 
     def has_ended(self, *hosts: Machine) -> None:
         self.is_shut_out(*hosts)
         OUTSIDE.fails(self.renewal(hosts[0]), "revoked")
 
     def put_by_proxy(self, host: Machine, flags: str = "") -> str:
-        return host.etcdctl(
-            f"--user visitor:secret {flags} put proxied {self.name}", self.files, 23790
-        )
+        return host.etcdctl(f"--user visitor:secret {flags} put proxied {self.name}", self.files, 23790)
 
 
 def new_client(name: str, issuer: Machine) -> Holder:
     holder = Holder(name)
     HOLDERS.mkdir(exist_ok=True)
     issuer.add_root_user(name)
-    OUTSIDE.run(
-        f"etcd cert join {issuer.token(f'--role client --name {name}')} --pki-dir {holder.directory}"
-    )
+    OUTSIDE.run(f"etcd cert join {issuer.token(f'--role client --name {name}')} --pki-dir {holder.directory}")
     return holder
 
 
@@ -71,13 +59,7 @@ def issue_client(name: str, issuer: Machine) -> Holder:
 def copy_disk(host: Machine, directory: str) -> None:
     """The client certificates on a host's disk, without the keys of any CA."""
     (HOLDERS / directory).mkdir(parents=True)
-    copy(
-        HOLDERS / directory,
-        *(
-            host.path(f"/etc/etcd/pki/{name}")
-            for name in ("ca.crt", "issuer.json", "clients")
-        ),
-    )
+    copy(HOLDERS / directory, *(host.path(f"/etc/etcd/pki/{name}") for name in ("ca.crt", "issuer.json", "clients")))
 
 
 def start_proxy(host: Machine, issuer: Machine) -> None:
@@ -93,9 +75,7 @@ def start_proxy(host: Machine, issuer: Machine) -> None:
 
 @chapter
 def revoke_behind_proxies(revoking: Machine, *proxies: Machine) -> None:
-    revoking.run(
-        "etcdctl user add visitor:secret && etcdctl user grant-role visitor root"
-    )
+    revoking.run("etcdctl user add visitor:secret && etcdctl user grant-role visitor root")
     stolen, honest = issue_client("stolen", revoking), issue_client("honest", revoking)
     for host in proxies:
         start_proxy(host, revoking)
@@ -103,8 +83,6 @@ def revoke_behind_proxies(revoking: Machine, *proxies: Machine) -> None:
     revoking.run("etcd cert revoke stolen")
     stolen.is_shut_out(*proxies)
     for host in proxies:
-        eventually(
-            OUTSIDE.fails, stolen.put_by_proxy(host, "--command-timeout=1s"), "revoked"
-        )
+        eventually(OUTSIDE.fails, stolen.put_by_proxy(host, "--command-timeout=1s"), "revoked")
         eventually(OUTSIDE.run, honest.put_by_proxy(host))
         host.run("systemctl stop etcd-proxy")

@@ -14,30 +14,21 @@ from trust import APP, JOB, PREVIOUS_JOB, form_used_cluster, on_disk, play_stori
 
 
 def serial_of(holder: Holder) -> str:
-    return (
-        OUTSIDE.run(f"openssl x509 -noout -serial -in {holder.certificate}")
-        .strip()
-        .partition("=")[2]
-        .lower()
-    )
+    return OUTSIDE.run(f"openssl x509 -noout -serial -in {holder.certificate}").strip().partition("=")[2].lower()
 
 
 @chapter
 def forgotten_renewals(lab: Lab) -> None:
     db1, db2, db3 = lab.three()
     namesake = Holder("job", "namesake")
-    OUTSIDE.run(
-        f"etcd join {db3.token('--role client --name job')} --pki-dir {namesake.directory}"
-    )
+    OUTSIDE.run(f"etcd join {db3.token('--role client --name job')} --pki-dir {namesake.directory}")
     serials = []
     for issuer in (db3, db1, db3):
         eventually(OUTSIDE.run, JOB.renewal(issuer))
         serials.append(serial_of(JOB))
     for host in (db1, db3):
         host.run("systemctl stop etcd-issuer")
-    records = " ".join(
-        f"/etc/etcd/pki-issuer/ca/issued/{serial}.*" for serial in serials
-    )
+    records = " ".join(f"/etc/etcd/pki-issuer/ca/issued/{serial}.*" for serial in serials)
     db3.run(f"test -e /etc/etcd/pki-issuer/ca/issued/{serials[-1]}.crt")
     for host in (db1, db3):
         host.run(f"rm -f {records} && systemctl start etcd-issuer")
@@ -73,9 +64,7 @@ def dropped_ca(lab: Lab) -> None:
     copy(db1.path(ROOT_KEY), SAFE / "root.key")
     with Client(db2.address, tls_context(*APP.files)) as old:
         require(is_open(old), "the client is not served")
-        db1.run(
-            "etcd cert rotate-ca start && etcd cert issue client writer --out /root/writer --force"
-        )
+        db1.run("etcd cert rotate-ca start && etcd cert issue client writer --out /root/writer --force")
         copy(CLIENT, *db1.path("/root/writer").glob("writer.*"))
         lab.load_certificate()
         for holder in (APP, JOB):
@@ -83,22 +72,13 @@ def dropped_ca(lab: Lab) -> None:
         with Client(db2.address, tls_context(*APP.files)) as new:
             require(is_open(new), "the renewed client is not served")
             named = '"app" at 10.0.0.254'
-            eventually(
-                db1.run, f"etcd cert rotate-ca status | grep 'to be restarted.*{named}'"
-            )
+            eventually(db1.run, f"etcd cert rotate-ca status | grep 'to be restarted.*{named}'")
             for host in (db2, db3):
                 eventually(host.run, "systemctl start etcd-renew")
-            require(
-                is_open(old) and is_open(new),
-                "a connection was closed before the old CAs were dropped",
-            )
+            require(is_open(old) and is_open(new), "a connection was closed before the old CAs were dropped")
             printed = db1.run("etcd cert rotate-ca finish --timeout 15s --force 2>&1")
             require(named in printed, f"the client is not named: {printed}")
-            eventually(
-                lambda: require(
-                    not is_open(old), "the connection of the old CA is open"
-                )
-            )
+            eventually(lambda: require(not is_open(old), "the connection of the old CA is open"))
             require(is_open(new), "the connection of the new CA was closed")
     lab.is_whole_again()
 
@@ -123,10 +103,7 @@ def clone_of_db3(lab: Lab) -> None:
     members = db1.ask("member list").splitlines()
     clone = join_clone(lab, db1, db3)
     db1.has_voters(4)
-    require(
-        set(members) < set(db1.ask("member list").splitlines()),
-        "an original member has changed",
-    )
+    require(set(members) < set(db1.ask("member list").splitlines()), "an original member has changed")
     db3.run("etcd cert renew --force && etcdctl user list")
     clone.destroy()
 
@@ -134,31 +111,18 @@ def clone_of_db3(lab: Lab) -> None:
 @chapter
 def cleaned_image(lab: Lab) -> None:
     (image,) = lab.booted(4)
-    image.run(
-        "systemctl enable --now etcd && etcdctl put key value && systemctl start etcd-backup"
-    )
+    image.run("systemctl enable --now etcd && etcdctl put key value && systemctl start etcd-backup")
     image.play("clean-image")
     clone = lab.new_host(4, image.image("cleaned"), *image.layers)
     power_on(clone)
-    clone.finds_nothing(
-        "/etc/etcd /var/lib/etcd -name '*.key' -o -name '*.wal' -o -name '*.db'"
-    )
+    clone.finds_nothing("/etc/etcd /var/lib/etcd -name '*.key' -o -name '*.wal' -o -name '*.db'")
     clone.run(f"etcd join {lab[1].token('--role member --name db4 --can-issue')} --now")
     lab[2].has_voters(4)
-    eventually(
-        clone.run, "systemctl is-active etcd-issuer && systemctl start etcd-backup"
-    )
+    eventually(clone.run, "systemctl is-active etcd-issuer && systemctl start etcd-backup")
     lab.machines.pop(4).destroy()
 
 
-STORIES = (
-    forgotten_renewals,
-    namesake_of_a_member,
-    dropped_ca,
-    copied_client,
-    clone_of_db3,
-    cleaned_image,
-)
+STORIES = (forgotten_renewals, namesake_of_a_member, dropped_ca, copied_client, clone_of_db3, cleaned_image)
 
 
 def identify_on_new_cluster(lab: Lab) -> None:

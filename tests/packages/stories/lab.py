@@ -14,17 +14,7 @@ from typing import Any
 
 from client import tls_context
 from cluster import HostCluster
-from hosts import (
-    LAYERS,
-    SOURCE,
-    WORK,
-    Failure,
-    Host,
-    Shell,
-    eventually,
-    power_on,
-    require,
-)
+from hosts import LAYERS, SOURCE, WORK, Failure, Host, Shell, eventually, power_on, require
 from setups import Package, token_in
 from writer import Writer
 
@@ -45,9 +35,7 @@ def chapter(function: Callable[..., Any]) -> Callable[..., Any]:
     def report(*arguments: Any) -> Any:
         began = time.monotonic()
         result = function(*arguments)
-        print(
-            f"ok: {function.__name__.replace('_', ' ')}, {time.monotonic() - began:.0f} s"
-        )
+        print(f"ok: {function.__name__.replace('_', ' ')}, {time.monotonic() - began:.0f} s")
         return result
 
     return report
@@ -58,18 +46,8 @@ def block(name: str) -> Path:
 
 
 def keep_transcript(file: Path, printed: str) -> None:
-    keep = [
-        "sh",
-        "-c",
-        '. "$0" && keep_transcript "$@"',
-        SOURCE / "tests/manual/transcript.sh",
-    ]
-    subprocess.run(
-        [*keep, os.environ["PACKAGES_TRANSCRIPTS"], file],
-        input=printed,
-        text=True,
-        check=True,
-    )
+    keep = ["sh", "-c", '. "$0" && keep_transcript "$@"', SOURCE / "tests/manual/transcript.sh"]
+    subprocess.run([*keep, os.environ["PACKAGES_TRANSCRIPTS"], file], input=printed, text=True, check=True)
 
 
 def copy(destination: Path, *sources: Path) -> None:
@@ -97,14 +75,7 @@ class Machine(Host):
         self.write("/guest/block", text)
         return self.run("bash /guest/play.sh /guest/block")
 
-    def play(
-        self,
-        name: str,
-        token: str = "",
-        *,
-        edit: Callable[[str], str] = str,
-        compared: bool = True,
-    ) -> str:
+    def play(self, name: str, token: str = "", *, edit: Callable[[str], str] = str, compared: bool = True) -> str:
         """Plays a block of the manual as root. It is not `compared` in a situation that the manual does not show."""
         text = edit(block(name).read_text())
         if token:
@@ -118,13 +89,9 @@ class Machine(Host):
         return token_in(self.run(f"etcd cert token create {flags}"))
 
     def add_root_user(self, name: str) -> None:
-        self.run(
-            f"etcdctl user add {name} --no-password && etcdctl user grant-role {name} root"
-        )
+        self.run(f"etcdctl user add {name} --no-password && etcdctl user grant-role {name} root")
 
-    def etcdctl(
-        self, arguments: str, files: tuple[Path, ...] = CLIENT_FILES, port: int = 2379
-    ) -> str:
+    def etcdctl(self, arguments: str, files: tuple[Path, ...] = CLIENT_FILES, port: int = 2379) -> str:
         """The line with which the workstation sends a request here."""
         identity = "--cacert {} --cert {} --key {}".format(*files)
         endpoint = f"https://{self.address}:{port}"
@@ -134,11 +101,7 @@ class Machine(Host):
         return OUTSIDE.run(self.etcdctl(arguments))
 
     def revision_after(self, request: str) -> int:
-        return int(
-            self.ask(f"{request} --write-out=fields")
-            .split('"Revision" : ')[1]
-            .split()[0]
-        )
+        return int(self.ask(f"{request} --write-out=fields").split('"Revision" : ')[1].split()[0])
 
     def holds(self, key: str, value: str) -> None:
         found = self.ask(f"get --print-value-only {key}").strip()
@@ -150,30 +113,19 @@ class Machine(Host):
 
     def has_voters(self, count: int) -> None:
         members = self.ask("member list").splitlines()
-        voters = [
-            line for line in members if ", started," in line and line.endswith("false")
-        ]
-        require(
-            len(members) == len(voters) == count,
-            f"{self.name} has not {count} voters, but: {members}",
-        )
+        voters = [line for line in members if ", started," in line and line.endswith("false")]
+        require(len(members) == len(voters) == count, f"{self.name} has not {count} voters, but: {members}")
 
     def has_equal_hashes(self) -> None:
         lines = self.ask("endpoint hashkv --cluster").splitlines()
-        require(
-            len(lines) == 3 and len({line.split(",")[1] for line in lines}) == 1,
-            f"the hashes are {lines}",
-        )
+        require(len(lines) == 3 and len({line.split(",")[1] for line in lines}) == 1, f"the hashes are {lines}")
 
     def status(self) -> str:
         return self.run("systemctl show --value --property StatusText etcd").strip()
 
     def says(self, pattern: str) -> None:
         status = self.status()
-        require(
-            fnmatchcase(status, pattern),
-            f"{self.name} says {status!r}, not {pattern!r}",
-        )
+        require(fnmatchcase(status, pattern), f"{self.name} says {status!r}, not {pattern!r}")
 
     def log_since_boot(self) -> str:
         return self.run("journalctl --boot --unit=etcd --output=cat")
@@ -186,22 +138,12 @@ class Machine(Host):
         require(not found, f"on {self.name}, `find {arguments}` finds {found}")
 
     def certificates(self) -> list[bytes]:
-        return [
-            self.path(f"/etc/etcd/pki/{name}.crt").read_bytes()
-            for name in ("server", "peer", "clients/admin")
-        ]
+        return [self.path(f"/etc/etcd/pki/{name}.crt").read_bytes() for name in ("server", "peer", "clients/admin")]
 
     def state(self) -> list[object]:
         """What a restart, a new certificate or another setting would change."""
-        settings = [
-            self.path(f"/etc/etcd/{name}").read_text()
-            for name in ("etcd.conf", "etcd.conf.yml")
-        ]
-        return [
-            self.run("systemctl show --property MainPID etcd"),
-            *self.certificates(),
-            *settings,
-        ]
+        settings = [self.path(f"/etc/etcd/{name}").read_text() for name in ("etcd.conf", "etcd.conf.yml")]
+        return [self.run("systemctl show --property MainPID etcd"), *self.certificates(), *settings]
 
     def crash(self) -> None:
         """The machine is gone at once, and its address is silent."""
@@ -215,10 +157,7 @@ def state_of(*hosts: Machine) -> dict[Machine, list[object]]:
 
 def is_as_before(states: dict[Machine, list[object]]) -> None:
     for host, before in states.items():
-        require(
-            host.state() == before,
-            f"{host.name} has another process, certificate or setting",
-        )
+        require(host.state() == before, f"{host.name} has another process, certificate or setting")
 
 
 class Lab(HostCluster):
@@ -252,9 +191,7 @@ class Lab(HostCluster):
 
     def become_client(self, ca: Path, certificate: Path, key: Path) -> None:
         CLIENT.mkdir(exist_ok=True)
-        for source, destination in zip(
-            (ca, certificate, key), CLIENT_FILES, strict=True
-        ):
+        for source, destination in zip((ca, certificate, key), CLIENT_FILES, strict=True):
             shutil.copy(source, destination)
         self.load_certificate()
 
@@ -262,12 +199,8 @@ class Lab(HostCluster):
         self.tls = tls_context(*CLIENT_FILES)
 
     def make_client(self, issuer: Machine) -> None:
-        issuer.run(
-            "etcdctl put first day && etcd cert issue client writer --out /root/writer"
-        )
-        self.become_client(
-            *(issuer.path(f"/root/writer/{file.name}") for file in CLIENT_FILES)
-        )
+        issuer.run("etcdctl put first day && etcd cert issue client writer --out /root/writer")
+        self.become_client(*(issuer.path(f"/root/writer/{file.name}") for file in CLIENT_FILES))
 
     def write_to(self, *hosts: Machine) -> None:
         """Starts a new writer, which knows of no earlier writes."""
@@ -283,12 +216,7 @@ class Lab(HostCluster):
         for host in hosts:
             eventually(host.holds, "first", "day")
         count = len(self.writer.acknowledged)
-        eventually(
-            lambda: require(
-                len(self.writer.acknowledged) > count,
-                f"the writer gets {self.writer.last_error}",
-            )
-        )
+        eventually(lambda: require(len(self.writer.acknowledged) > count, f"the writer gets {self.writer.last_error}"))
 
     def stop_writer(self) -> None:
         # The lock is kept, so no write is under way or follows.
@@ -312,8 +240,4 @@ class Lab(HostCluster):
         for host in self.machines.values():
             with suppress(Failure):
                 print(f"---- {host.label}: {host.status()}")
-                print(
-                    host.run(
-                        "journalctl --no-pager --output=cat --lines=25 --unit='etcd*' | cut -c 1-500"
-                    )
-                )
+                print(host.run("journalctl --no-pager --output=cat --lines=25 --unit='etcd*' | cut -c 1-500"))

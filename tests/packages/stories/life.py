@@ -5,17 +5,7 @@ import shlex
 
 from holders import revoke_behind_proxies
 from hosts import Failure, eventually, power_off, power_on, require
-from lab import (
-    CLIENT,
-    IS_WHOLE_LIFE,
-    OUTSIDE,
-    Lab,
-    Machine,
-    block,
-    chapter,
-    copy,
-    keep_transcript,
-)
+from lab import CLIENT, IS_WHOLE_LIFE, OUTSIDE, Lab, Machine, block, chapter, copy, keep_transcript
 from scenarios import SCENARIOS
 from scenarios.members import advice_after_wipe
 from setups import token_in
@@ -45,11 +35,7 @@ def one_node_with_data(lab: Lab, ttl: str = "90d") -> list[Machine]:
 def five_commands(lab: Lab) -> None:
     db1, db2, db3 = lab.three()
     forms_cluster = re.compile(r"etcd init|--role member|etcd join --now")
-    files = [
-        file
-        for file in sorted(block("tutorial").iterdir())
-        if forms_cluster.search(file.read_text())
-    ]
+    files = [file for file in sorted(block("tutorial").iterdir()) if forms_cluster.search(file.read_text())]
     commands = "".join(file.read_text() for file in files).splitlines()
     require(len(commands) == 5, f"the manual has not five commands: {commands}")
     db1.fails("etcd cert token create --role member --name db2", "etcd init --address")
@@ -63,10 +49,7 @@ def five_commands(lab: Lab) -> None:
     lab.is_whole(db1, db2, db3)
     process = db1.run("systemctl show --property MainPID etcd")
     db1.run(next(command for command in commands if "etcd init" in command))
-    require(
-        db1.run("systemctl show --property MainPID etcd") == process,
-        "the first command, repeated, restarts etcd",
-    )
+    require(db1.run("systemctl show --property MainPID etcd") == process, "the first command, repeated, restarts etcd")
     db1.run(f"mv {ROOT_KEY} /root/")
     db3.finds_nothing("/etc/etcd -name root.key")
     OUTSIDE.fails(
@@ -90,9 +73,7 @@ def pull_wire(lab: Lab) -> None:
     eventually(leader_of, others)
     eventually(others[0].ask, "put cut after")
     stale = "only serializable reads are served, which may be stale"
-    eventually(
-        cut.says, f"waiting for quorum: 1 of 3 members reachable, 2 needed; {stale}; *"
-    )
+    eventually(cut.says, f"waiting for quorum: 1 of 3 members reachable, 2 needed; {stale}; *")
     cut.run("systemctl is-active etcd")
     cut.set_link("up")
     eventually(cut.says, "serving, led by *; 3 members;*")
@@ -118,17 +99,11 @@ def administer_without_root(host: Machine) -> None:
     host.run("useradd --create-home --no-user-group operator")
     host.fails(as_operator("etcdctl --command-timeout=1s get first"), "etcd join")
     # The hosts have no sudo, so root makes the token beforehand.
-    create, join = re.fullmatch(
-        r"sudo (.*) \| (.*)\n", block("not-root").read_text()
-    ).groups()
+    create, join = re.fullmatch(r"sudo (.*) \| (.*)\n", block("not-root").read_text()).groups()
     token = token_in(host.run(f"USER=operator; {create}"))
     keep_transcript(block("not-root"), host.run(as_operator(f"echo {token} | {join}")))
     host.run(as_operator("etcdctl member list"))
-    host.run(
-        as_operator(
-            f"etcdctl --endpoints https://{host.address}:2379 snapshot save /home/operator/own.db"
-        )
-    )
+    host.run(as_operator(f"etcdctl --endpoints https://{host.address}:2379 snapshot save /home/operator/own.db"))
     host.fails(as_operator("etcd rejoin"), "as root")
 
 
@@ -140,10 +115,7 @@ def reboot_all(lab: Lab, *hosts: Machine) -> None:
 
 
 def has_renewed(host: Machine, before: list[bytes]) -> None:
-    require(
-        not set(before) & set(host.certificates()),
-        f"{host.name} has not renewed its three certificates",
-    )
+    require(not set(before) & set(host.certificates()), f"{host.name} has not renewed its three certificates")
 
 
 @chapter
@@ -167,13 +139,8 @@ def archive_goes_on(host: Machine) -> None:
 @chapter
 def wipe_disk(lab: Lab, host: Machine, other: Machine) -> None:
     host.run("systemctl stop etcd && find /var/lib/etcd -mindepth 1 -delete")
-    command = advice_after_wipe(
-        lab, host, other, lambda: host.fails("systemctl start etcd")
-    )
-    require(
-        command == block("rejoin").read_text().strip(),
-        f"the advice `{command}` is not the manual's command",
-    )
+    command = advice_after_wipe(lab, host, other, lambda: host.fails("systemctl start etcd"))
+    require(command == block("rejoin").read_text().strip(), f"the advice `{command}` is not the manual's command")
     host.play("rejoin")
     lab.is_whole(*lab.three())
     lab.wait_until_gone(host, "service", "member-down")
@@ -181,10 +148,7 @@ def wipe_disk(lab: Lab, host: Machine, other: Machine) -> None:
 
 def has_no_critical_finding(host: Machine) -> None:
     result = host.attempt("etcdctl doctor")
-    require(
-        result.returncode != 2 and result.stdout.startswith("1 machine may fail"),
-        result.stdout + result.stderr,
-    )
+    require(result.returncode != 2 and result.stdout.startswith("1 machine may fail"), result.stdout + result.stderr)
 
 
 @chapter
@@ -192,46 +156,28 @@ def serve_application(host: Machine, issuer: Machine) -> None:
     """On a machine without a member."""
     key = "/etc/patroni/etcd/clients/patroni.key"
     host.write("/etc/systemd/system/patroni.service", PATRONI_UNIT)
-    host.run(
-        "useradd --create-home postgres && systemctl daemon-reload && systemctl start patroni"
-    )
+    host.run("useradd --create-home postgres && systemctl daemon-reload && systemctl start patroni")
     issuer.add_root_user("patroni")
     host.play("patroni", token_in(issuer.play("token-for-patroni")))
-    host.run(
-        "systemctl is-active etcd-applications.timer && systemctl is-enabled etcd-applications.timer"
-    )
+    host.run("systemctl is-active etcd-applications.timer && systemctl is-enabled etcd-applications.timer")
     host.fails(f"runuser -u etcd -- cat {key}")
     eventually(has_no_critical_finding, host)
-    host.run(
-        "etcd cert renew --force --pki-dir /etc/patroni/etcd && systemctl start etcd-applications.service"
-    )
+    host.run("etcd cert renew --force --pki-dir /etc/patroni/etcd && systemctl start etcd-applications.service")
     host.run(f"cmp {key} /home/postgres/loaded.key")
     # A directory that its user cannot read fails the unit.
     host.run("chown root /etc/patroni/etcd /etc/etcd/pki")
     host.fails("systemctl start etcd-applications.service")
     host.fails("systemctl start etcd-renew.service")
-    host.run(
-        "chown etcd /etc/etcd/pki && rm /etc/etcd/applications/patroni.json && systemctl reset-failed"
-    )
+    host.run("chown etcd /etc/etcd/pki && rm /etc/etcd/applications/patroni.json && systemctl reset-failed")
 
 
 def knows_issuers(host: Machine, issuers: list[Machine]) -> None:
-    known = sorted(
-        re.findall(
-            r"(10[0-9.]*):2382", host.path("/etc/etcd/pki/issuer.json").read_text()
-        )
-    )
-    require(
-        known == [issuer.address for issuer in issuers],
-        f"{host.name} knows the issuers {known}",
-    )
+    known = sorted(re.findall(r"(10[0-9.]*):2382", host.path("/etc/etcd/pki/issuer.json").read_text()))
+    require(known == [issuer.address for issuer in issuers], f"{host.name} knows the issuers {known}")
 
 
 def has_shared_name(host: Machine) -> None:
-    eventually(
-        host.run,
-        "etcd cert verify https://localhost:2379 --server-name etcd.example.org",
-    )
+    eventually(host.run, "etcd cert verify https://localhost:2379 --server-name etcd.example.org")
 
 
 def replace_db1(new: Machine, issuer: Machine) -> None:
@@ -284,11 +230,7 @@ def new_address(lab: Lab, host: Machine) -> None:
 def off_past_expiry(*hosts: Machine) -> None:
     power_off(*hosts)
     for host in hosts:
-        eventually(
-            OUTSIDE.fails,
-            f"etcd cert status {host.path('/etc/etcd/pki/peer.crt')}",
-            "expired",
-        )
+        eventually(OUTSIDE.fails, f"etcd cert status {host.path('/etc/etcd/pki/peer.crt')}", "expired")
     power_on(*hosts)
 
 
@@ -307,9 +249,7 @@ def lose_quorum(left: Machine, former: Machine, other: Machine) -> None:
     is_only_member(left)
     left.fails("grep FORCE_NEW /etc/etcd/etcd.conf")
     power_on(former)
-    former.run(
-        f"etcd cert join {left.token(f'--role member --name {former.name}')} --now"
-    )
+    former.run(f"etcd cert join {left.token(f'--role member --name {former.name}')} --now")
     left.has_voters(2)
     former.has_every_write()
 
@@ -345,9 +285,7 @@ def live_with_one_issuer(lab: Lab) -> None:
     db1.spawn("issuer", "etcd cert serve --endpoints https://10.0.0.5:2379")
     eventually(db1.run, "grep 'serving certificates' issuer.log")
     for host in (db2, db3):
-        token = db1.token(
-            f"--role member --name {host.name} --issuer https://10.0.0.5:2382"
-        )
+        token = db1.token(f"--role member --name {host.name} --issuer https://10.0.0.5:2382")
         host.run(f"etcd cert join {token} && systemctl enable --now etcd")
         host.fails("test -e /etc/etcd/pki-issuer/ca")
     lab.is_whole(db1, db2, db3)

@@ -24,14 +24,9 @@ def installs_beside_a_running_member(lab: Lab) -> Machine:
     host.spawn("etcd", "cd /opt/etcd && exec ./etcd")
     eventually(host.run, "/opt/etcd/etcdctl put first day")
     printed = host.run("dpkg --install /srv/etcd/*.deb 2>&1")
-    require(
-        "found the member default" in printed, f"the installation prints: {printed}"
-    )
+    require("found the member default" in printed, f"the installation prints: {printed}")
     printed = host.attempt("etcd preflight 2>&1").stdout
-    require(
-        "started in /opt/etcd" in printed,
-        f"preflight has not taken the running member: {printed}",
-    )
+    require("started in /opt/etcd" in printed, f"preflight has not taken the running member: {printed}")
     return host
 
 
@@ -39,12 +34,7 @@ def installs_beside_a_running_member(lab: Lab) -> Machine:
 def creates_no_store(host: Machine) -> None:
     host.fails("systemctl enable --now etcd")
     eventually(host.has_logged, HAS_MEMBER)
-    for command in (
-        "etcd init",
-        "etcd init --now",
-        "etcd init --now --dry-run",
-        "etcd init --force --now",
-    ):
+    for command in ("etcd init", "etcd init --now", "etcd init --now --dry-run", "etcd init --force --now"):
         host.fails(command, HAS_MEMBER)
     host.finds_nothing(
         "/var/lib/etcd /etc/etcd/pki /etc/etcd/pki-issuer /var/backups -name 'etcd*.db' -o -name '*.key'"

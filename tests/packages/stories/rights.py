@@ -11,19 +11,12 @@ from role_upgrade import form_by_hand, install_earlier
 from trust import back_up_on, doctor_is_content, start_over
 
 DENIED = "permission denied"
-SHOP, PROMETHEUS, ALICE, GONE = (
-    Holder("shop"),
-    Holder("prometheus"),
-    Holder("alice"),
-    Holder("gone"),
-)
+SHOP, PROMETHEUS, ALICE, GONE = Holder("shop"), Holder("prometheus"), Holder("alice"), Holder("gone")
 
 
 def enrol(holder: Holder, role: str, issuer: Machine) -> None:
     HOLDERS.mkdir(exist_ok=True)
-    OUTSIDE.run(
-        f"etcd join {issuer.token(f'--role {role} --name {holder.name}')} --pki-dir {holder.directory}"
-    )
+    OUTSIDE.run(f"etcd join {issuer.token(f'--role {role} --name {holder.name}')} --pki-dir {holder.directory}")
 
 
 def may(holder: Holder, host: Machine, *requests: str) -> None:
@@ -43,49 +36,22 @@ def page(holder: Holder, host: Machine, path: str, port: int = 2379) -> str:
 
 
 def id_of(member: Machine, asked: Machine) -> str:
-    (line,) = (
-        line
-        for line in asked.run("etcdctl member list").splitlines()
-        if f", {member.name}, " in line
-    )
+    (line,) = (line for line in asked.run("etcdctl member list").splitlines() if f", {member.name}, " in line)
     return line.split(",")[0]
 
 
 def holds_the_roles(host: Machine, other: Machine) -> None:
     """While authentication is off."""
-    may(
-        SHOP,
-        host,
-        "put cart 1",
-        "get cart",
-        "lease grant 60",
-        "lock till true",
-        "endpoint status",
-        "member list",
-    )
-    may(
-        SHOP,
-        host,
-        "snapshot save shop.db",
-        f"compaction {host.revision_after('put compacted here')}",
-    )
+    may(SHOP, host, "put cart 1", "get cart", "lease grant 60", "lock till true", "endpoint status", "member list")
+    may(SHOP, host, "snapshot save shop.db", f"compaction {host.revision_after('put compacted here')}")
     member = id_of(other, host)
     may_not(SHOP, host, f"member remove {member}", "user add root:mine", "auth enable")
     remove = f"""--data '{{"ID": "{int(member, 16)}"}}'"""
     OUTSIDE.fails(f"{page(SHOP, host, '/v3/cluster/member/remove')} {remove}", DENIED)
 
-    OUTSIDE.run(
-        f"{page(PROMETHEUS, host, '/metrics')} | grep '^etcd_server_has_leader 1'"
-    )
+    OUTSIDE.run(f"{page(PROMETHEUS, host, '/metrics')} | grep '^etcd_server_has_leader 1'")
     OUTSIDE.run(page(PROMETHEUS, host, "/health"))
-    may_not(
-        PROMETHEUS,
-        host,
-        "get cart",
-        "put cart 2",
-        "snapshot save monitor.db",
-        f"member remove {member}",
-    )
+    may_not(PROMETHEUS, host, "get cart", "put cart 2", "snapshot save monitor.db", f"member remove {member}")
 
     may(ALICE, host, "role add trial", "role delete trial")
     host.has_voters(3)
@@ -103,16 +69,11 @@ def roles_without_authentication(lab: Lab) -> None:
 @chapter
 def reserved_names(lab: Lab) -> None:
     db1 = lab[1]
-    OUTSIDE.run(
-        "openssl req -new -newkey ed25519 -noenc -keyout reports.key -subj /CN=admin -out reports.csr"
-    )
+    OUTSIDE.run("openssl req -new -newkey ed25519 -noenc -keyout reports.key -subj /CN=admin -out reports.csr")
     db1.write("/root/reports.csr", OUTSIDE.run("cat reports.csr"))
     db1.fails("etcd cert sign client /root/reports.csr", "--role administrator")
     for name in ("root", "admin"):
-        db1.fails(
-            f"etcd cert token create --role client --name {name}",
-            "--role administrator",
-        )
+        db1.fails(f"etcd cert token create --role client --name {name}", "--role administrator")
 
 
 @chapter
@@ -156,9 +117,7 @@ def enable_as_the_guide_says(lab: Lab) -> None:
 @chapter
 def end_watch_and_lock(lab: Lab) -> None:
     db1, db2, _ = lab.three()
-    OUTSIDE.run(
-        f"({db2.etcdctl('watch cart', SHOP.files)}; echo ended $?) >watch.log 2>&1 &"
-    )
+    OUTSIDE.run(f"({db2.etcdctl('watch cart', SHOP.files)}; echo ended $?) >watch.log 2>&1 &")
     eventually(OUTSIDE.run, f"{db1.etcdctl('put cart open')} && grep -x open watch.log")
     db1.run("etcdctl user revoke-role shop shop && etcdctl put cart private")
     eventually(OUTSIDE.run, "grep -x 'ended [1-9]' watch.log")
@@ -177,19 +136,14 @@ def remove_and_add_again(lab: Lab) -> None:
 
     for host in (db1, db2):
         eventually(may_not, its_admin, host, "put as root")
-        may_not(
-            its_admin, host, f"member add db3 --peer-urls https://{db3.address}:2380"
-        )
+        may_not(its_admin, host, f"member add db3 --peer-urls https://{db3.address}:2380")
         eventually(OUTSIDE.fails, its_admin.renewal(host), "removed")
     eventually(OUTSIDE.fails, SHOP.renewal(db3), "issues no certificates")
     db3.fails("etcd cert issue client intruder --role administrator", "removed")
     db3.fails("etcd rejoin", "member add")
     db1.has_voters(2)
 
-    eventually(
-        db1.run,
-        f"etcdctl member add db3 --learner --peer-urls https://{db3.address}:2380",
-    )
+    eventually(db1.run, f"etcdctl member add db3 --learner --peer-urls https://{db3.address}:2380")
     db3.run("etcd rejoin")
     lab.is_whole(db1, db2, db3)
     eventually(db3.run, "etcdctl user list && etcd cert renew --force")
@@ -210,10 +164,7 @@ def join_as_root_without_owner(lab: Lab) -> None:
 
 def has_backup_after(host: Machine, earlier: str) -> None:
     host.fails("systemctl is-active etcd-backup | grep -x activating")
-    require(
-        backups_of(host)[-1].name > earlier,
-        f"{host.name} has no backup after {earlier}",
-    )
+    require(backups_of(host)[-1].name > earlier, f"{host.name} has no backup after {earlier}")
 
 
 @chapter
@@ -229,9 +180,7 @@ def recover_from_newest_backup(lab: Lab) -> None:
     shutil.move(db1.path(ROOT_KEY), SAFE)
 
     db1 = start_over(lab, "backup.db")
-    db1.run(
-        "etcd recover backup.db --root-key root.key --name db1 --address 10.0.0.5 --yes"
-    )
+    db1.run("etcd recover backup.db --root-key root.key --name db1 --address 10.0.0.5 --yes")
     ALICE.is_shut_out(db1)
     may_not(PROMETHEUS, db1, "get cart")
     db1.run("etcdctl user list")
@@ -251,20 +200,14 @@ def hold_the_rights(lab: Lab) -> None:
 def rights_on_new_cluster(lab: Lab) -> None:
     form_by_hand(lab)
     lab.write_to(*lab.three())
-    for holder, role in (
-        (SHOP, "application"),
-        (PROMETHEUS, "monitor"),
-        (ALICE, "administrator"),
-    ):
+    for holder, role in ((SHOP, "application"), (PROMETHEUS, "monitor"), (ALICE, "administrator")):
         enrol(holder, role, lab[2])
     hold_the_rights(lab)
 
 
 def upgrade(lab: Lab, host: Machine) -> None:
     shutil.copy(next(BUILT.glob("first/*.deb")), host.path("/etcd.deb"))
-    host.run(
-        "dpkg --force-confold --install /etcd.deb && rm /etcd.deb && systemctl restart etcd etcd-issuer"
-    )
+    host.run("dpkg --force-confold --install /etcd.deb && rm /etcd.deb && systemctl restart etcd etcd-issuer")
     lab.is_whole(*lab.three())
 
 
@@ -293,9 +236,7 @@ def delete_the_former_users(lab: Lab) -> None:
         upgrade(lab, host)
     db3.run("etcdctl user delete admin && etcdctl user delete etcd-issuer")
     back_up_on(db1, db2, db3)
-    db1.run(
-        "etcdctl auth disable && etcdctl user delete root && etcdctl user delete writer"
-    )
+    db1.run("etcdctl auth disable && etcdctl user delete root && etcdctl user delete writer")
 
 
 def rights_on_upgraded_cluster(lab: Lab) -> None:

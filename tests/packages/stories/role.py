@@ -36,18 +36,11 @@ def serve_repositories() -> None:
 
 
 def make_like_centos(host: Machine) -> None:
-    subprocess.run(
-        ["cp", "-a", os.environ["PYTHON2_DIR"], host.path("/opt/python2")], check=True
-    )
+    subprocess.run(["cp", "-a", os.environ["PYTHON2_DIR"], host.path("/opt/python2")], check=True)
     host.write("/opt/python", CENTOS_PYTHON)
-    shutil.copy(
-        next(BUILT.glob("stand-ins/RPMS/noarch/centos7-base-*.rpm")),
-        host.path("/root/base.rpm"),
-    )
+    shutil.copy(next(BUILT.glob("stand-ins/RPMS/noarch/centos7-base-*.rpm")), host.path("/root/base.rpm"))
     host.write("/etc/dnf/vars/releasever", "7\n")
-    host.run(
-        "chmod 755 /opt/python && mkdir -p /etc/yum.repos.d && rpm --install --replacepkgs /root/base.rpm"
-    )
+    host.run("chmod 755 /opt/python && mkdir -p /etc/yum.repos.d && rpm --install --replacepkgs /root/base.rpm")
     # Ansible chooses the package manager by the programs that it finds.
     host.run("rm /usr/bin/apt-get /etc/debian_version")
     host.write("/usr/lib/os-release", "NAME=Linux\nID=linux\n")
@@ -89,30 +82,14 @@ def playbook(lab: Lab, *arguments: str) -> tuple[int, str, str]:
         "ANSIBLE_SSH_USETTY": "false",
     }
     # The output is as verbose as it gets, so that a token would show.
-    command = [
-        "unshare",
-        "--net",
-        "ansible-playbook",
-        "-vvvv",
-        "--diff",
-        "--inventory",
-        INVENTORY,
-    ]
+    command = ["unshare", "--net", "ansible-playbook", "-vvvv", "--diff", "--inventory", INVENTORY]
     command += [SOURCE / "packaging/ansible/site.yml", *arguments]
-    streams = {
-        "stdin": subprocess.DEVNULL,
-        "stdout": subprocess.PIPE,
-        "stderr": subprocess.STDOUT,
-    }
-    result = subprocess.run(
-        command, env=variables, text=True, errors="replace", check=False, **streams
-    )
+    streams = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+    result = subprocess.run(command, env=variables, text=True, errors="replace", check=False, **streams)
     has_no_token(result.stdout)
     for sent in processes.glob("sent-*"):
         has_no_token(sent.read_text(errors="replace"))
-    told = re.findall(
-        r"(?ms)^(?:fatal|failed):.*?(?:^}|\Z)|^(?:ERROR!|PLAY RECAP).*", result.stdout
-    )
+    told = re.findall(r"(?ms)^(?:fatal|failed):.*?(?:^}|\Z)|^(?:ERROR!|PLAY RECAP).*", result.stdout)
     return result.returncode, result.stdout, "\n".join(told)
 
 
@@ -120,18 +97,12 @@ def changes(lab: Lab, hosts: str, *arguments: str) -> None:
     """The playbook succeeds, and reports changes on exactly these hosts."""
     code, output, told = playbook(lab, *arguments)
     changed = re.findall(r"(?m)^(\S+) +: ok=.* changed=[1-9]", output)
-    require(
-        code == 0 and changed == hosts.split(),
-        f"the playbook with {arguments} must change {hosts!r}:\n{told}",
-    )
+    require(code == 0 and changed == hosts.split(), f"the playbook with {arguments} must change {hosts!r}:\n{told}")
 
 
 def fails_with(lab: Lab, text: str, *arguments: str) -> None:
     code, _, told = playbook(lab, *arguments)
-    require(
-        code != 0 and text in told,
-        f"the playbook with {arguments} must fail and say {text!r}:\n{told}",
-    )
+    require(code != 0 and text in told, f"the playbook with {arguments} must fail and say {text!r}:\n{told}")
 
 
 def changes_in_turn(lab: Lab, *arguments: str) -> None:
@@ -139,15 +110,9 @@ def changes_in_turn(lab: Lab, *arguments: str) -> None:
     times = [time.monotonic_ns() // 1000]
     changes(lab, ALL, *arguments)
     show = "systemctl show --value --property Active{}TimestampMonotonic etcd"
-    for restart in sorted(
-        [int(host.run(show.format(event))) for event in ("Exit", "Enter")]
-        for host in lab.three()
-    ):
+    for restart in sorted([int(host.run(show.format(event))) for event in ("Exit", "Enter")] for host in lab.three()):
         times += restart
-    require(
-        times == sorted(set(times)),
-        f"the members have not restarted one at a time: {times}",
-    )
+    require(times == sorted(set(times)), f"the members have not restarted one at a time: {times}")
 
 
 @chapter
@@ -169,14 +134,7 @@ def replace_by_role(lab: Lab) -> None:
     before = state_of(lab[2], lab[3])
     lab[1].crash()
     # Ansible escapes the quotes of doctor's JSON. Without them, the runbook of other findings would match too.
-    fails_with(
-        lab,
-        r"\"member-down\"",
-        "--limit",
-        "db2",
-        "-e",
-        "{etcd_timeout: 1, etcd_settings: {max-txn-ops: 300}}",
-    )
+    fails_with(lab, r"\"member-down\"", "--limit", "db2", "-e", "{etcd_timeout: 1, etcd_settings: {max-txn-ops: 300}}")
     lab.booted(1)
     changes(lab, "db1", "-e", "{etcd_settings: {max-txn-ops: 200}}")
     is_as_before(before)
@@ -199,51 +157,22 @@ def upgrade_by_role(lab: Lab) -> None:
 
 @chapter
 def configure_by_role(lab: Lab) -> None:
-    settings = (
-        "-e",
-        "{etcd_settings: {quota-backend-bytes: 3000000000, max-txn-ops: null}}",
-    )
+    settings = ("-e", "{etcd_settings: {quota-backend-bytes: 3000000000, max-txn-ops: null}}")
     # This is what an interrupted run leaves.
-    lab[2].run(
-        "etcd config set quota-backend-bytes=3000000000 && etcd config unset max-txn-ops"
-    )
+    lab[2].run("etcd config set quota-backend-bytes=3000000000 && etcd config unset max-txn-ops")
     before = state_of(*lab.three())
-    fails_with(
-        lab,
-        "nothing was changed",
-        "--limit",
-        "db1",
-        "-e",
-        "{etcd_settings: {max-txn-ops: many}}",
-    )
+    fails_with(lab, "nothing was changed", "--limit", "db1", "-e", "{etcd_settings: {max-txn-ops: many}}")
     changes(lab, ALL, "--check", *settings)
     is_as_before(before)
     # A setting with which a member does not start ends the play.
     before = state_of(lab[2], lab[3])
-    fails_with(
-        lab,
-        "etcd.service",
-        "-e",
-        '{etcd_settings: {listen-metrics-urls: "https://10.0.0.99:2381"}}',
-    )
+    fails_with(lab, "etcd.service", "-e", '{etcd_settings: {listen-metrics-urls: "https://10.0.0.99:2381"}}')
     is_as_before(before)
-    changes(
-        lab,
-        "db1",
-        "--limit",
-        "db1",
-        "-e",
-        "{etcd_settings: {listen-metrics-urls: null}}",
-    )
+    changes(lab, "db1", "--limit", "db1", "-e", "{etcd_settings: {listen-metrics-urls: null}}")
     changes_in_turn(lab, *settings)
     for host in lab.three():
-        variables = host.run(
-            "cat /proc/$(systemctl show --value --property MainPID etcd)/environ"
-        )
-        has_settings = (
-            "ETCD_QUOTA_BACKEND_BYTES=3000000000" in variables.split("\0")
-            and "MAX_TXN_OPS" not in variables
-        )
+        variables = host.run("cat /proc/$(systemctl show --value --property MainPID etcd)/environ")
+        has_settings = "ETCD_QUOTA_BACKEND_BYTES=3000000000" in variables.split("\0") and "MAX_TXN_OPS" not in variables
         require(has_settings, f"{host.name} runs with {variables!r}")
 
 
@@ -261,31 +190,17 @@ def stop_and_correct_by_role(lab: Lab) -> None:
     lab.is_whole(*lab.three())
 
     before = state_of(lab[1], lab[3])
-    fails_with(
-        lab,
-        "nothing listens",
-        "--limit",
-        "db2",
-        *setting("listen-client-urls", '"https://127.0.0.1:3379"'),
-    )
+    fails_with(lab, "nothing listens", "--limit", "db2", *setting("listen-client-urls", '"https://127.0.0.1:3379"'))
     is_as_before(before)
     # db1 has to wait for the correction of db2.
-    changes(
-        lab,
-        ALL,
-        *setting(
-            "listen-client-urls", '"https://0.0.0.0:2379", max-concurrent-streams: 4000'
-        ),
-    )
+    changes(lab, ALL, *setting("listen-client-urls", '"https://0.0.0.0:2379", max-concurrent-streams: 4000'))
     lab.is_whole(*lab.three())
 
 
 @chapter
 def enrol_by_role(lab: Lab) -> None:
     db4 = lab[4]
-    application = (
-        "{name: writer, pki_dir: /etc/app, owner: app, on_renew: touch /root/reloaded}"
-    )
+    application = "{name: writer, pki_dir: /etc/app, owner: app, on_renew: touch /root/reloaded}"
     arguments = ("--limit", "db4", "-e", f"{{etcd_applications: [{application}]}}")
     INVENTORY.write_text(f"{INVENTORY.read_text()}db4\n")
     db4.run("useradd app")
@@ -300,14 +215,7 @@ def enrol_by_role(lab: Lab) -> None:
     monitor = "{etcd_applications: [{name: prometheus, role: monitor, pki_dir: /etc/watcher, owner: app}]}"
     changes(lab, "db4", "--limit", "db4", "-e", monitor)
     db4.run("etcd cert status --pki-dir /etc/watcher | grep client,monitor")
-    fails_with(
-        lab,
-        "has the role monitor",
-        "--limit",
-        "db4",
-        "-e",
-        monitor.replace("monitor", "administrator"),
-    )
+    fails_with(lab, "has the role monitor", "--limit", "db4", "-e", monitor.replace("monitor", "administrator"))
 
 
 @chapter
@@ -330,9 +238,7 @@ def run_the_role(lab: Lab) -> None:
     make_like_centos(lab[3])
     power_on(*hosts)
     form_by_role(lab)
-    require(
-        not list(prepared.glob("*.token")), "the role has left tokens on the controller"
-    )
+    require(not list(prepared.glob("*.token")), "the role has left tokens on the controller")
     lab.make_client(lab[3])
     lab[2].add_root_user("writer")
     lab[2].play("users")

@@ -2,24 +2,10 @@
 
 import os
 
-from go_hosts import (
-    install_centos_etcd,
-    make_old_certificates,
-    old_settings,
-    use_old_gateway,
-)
+from go_hosts import install_centos_etcd, make_old_certificates, old_settings, use_old_gateway
 from hosts import LAYERS, WIRE, WORK, eventually, power_on, require
 from lab import CLIENT, Lab, Machine, chapter, copy
-from role import (
-    ALL,
-    INVENTORY,
-    VERSION,
-    changes,
-    fails_with,
-    make_like_centos,
-    serve_repositories,
-    write_inventory,
-)
+from role import ALL, INVENTORY, VERSION, changes, fails_with, make_like_centos, serve_repositories, write_inventory
 from transition import enrol_writer, is_closed
 
 MIGRATE = ("-e", "etcd_migrate=true")
@@ -32,14 +18,8 @@ def new_debian_host(lab: Lab, number: int) -> None:
     power_on(host)
     host.run("dpkg --install /srv/theirs/*.deb && mkdir -p /etc/etcd")
     copy(host.path("/etc/etcd/ssl"), CLIENT)
-    host.append(
-        "/etc/default/etcd",
-        *old_settings(host, "TRUSTED_CA"),
-        "ETCD_CLIENT_CERT_AUTH=true",
-    )
-    host.run(
-        "chown -R etcd: /etc/etcd/ssl && systemctl enable etcd && systemctl start --no-block etcd"
-    )
+    host.append("/etc/default/etcd", *old_settings(host, "TRUSTED_CA"), "ETCD_CLIENT_CERT_AUTH=true")
+    host.run("chown -R etcd: /etc/etcd/ssl && systemctl enable etcd && systemctl start --no-block etcd")
 
 
 def processes(lab: Lab) -> list[str]:
@@ -47,10 +27,7 @@ def processes(lab: Lab) -> list[str]:
 
 
 def runs(host: Machine, version: str) -> None:
-    require(
-        f", {version}" in host.ask("endpoint status"),
-        f"{host.name} does not run etcd {version}",
-    )
+    require(f", {version}" in host.ask("endpoint status"), f"{host.name} does not run etcd {version}")
 
 
 @chapter
@@ -89,9 +66,7 @@ def migrates_and_goes_on_managing(lab: Lab) -> None:
 
 @chapter
 def secures_with_one_variable(lab: Lab) -> None:
-    offer, require_it = (
-        ("-e", f"etcd_mutual_tls={value}") for value in ("offer", "require")
-    )
+    offer, require_it = (("-e", f"etcd_mutual_tls={value}") for value in ("offer", "require"))
     before, old_tls = processes(lab), lab.tls
     changes(lab, ALL, "--check", *offer)
     require(processes(lab) == before, "check mode has restarted a member")
@@ -108,12 +83,8 @@ def migrate_by_role(lab: Lab) -> None:
     lab.layers = [LAYERS / "guest", LAYERS / "python-apt"]
     serve_repositories()
     write_inventory(WORK, ALL)
-    environment = {
-        f"ETCDCTL_{name}": f"/etc/etcd/ssl/{file}" for name, file in FILES.items()
-    }
-    INVENTORY.write_text(
-        f"{INVENTORY.read_text()}[etcd:vars]\netcd_client_environment={environment}\n"
-    )
+    environment = {f"ETCDCTL_{name}": f"/etc/etcd/ssl/{file}" for name, file in FILES.items()}
+    INVENTORY.write_text(f"{INVENTORY.read_text()}[etcd:vars]\netcd_client_environment={environment}\n")
     make_old_certificates()
     lab.load_certificate()
     use_old_gateway(lab)

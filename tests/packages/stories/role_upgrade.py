@@ -40,9 +40,7 @@ def refuse_older_release(lab: Lab) -> None:
     """One host's program reports an older number, and no host gets even the repository."""
     released = "/usr/bin/released-etcd"
     lab[2].run(f"mv /usr/bin/etcd {released}")
-    lab[2].run(
-        f"LC_ALL=C sed 's/1[.]0[.]2/1.0.1/g' {released} >/usr/bin/etcd && chmod 755 /usr/bin/etcd"
-    )
+    lab[2].run(f"LC_ALL=C sed 's/1[.]0[.]2/1.0.1/g' {released} >/usr/bin/etcd && chmod 755 /usr/bin/etcd")
     fails_with(lab, "to 1.0.2 first")
     lab[2].run(f"mv {released} /usr/bin/etcd")
     for host in lab.three():
@@ -56,18 +54,10 @@ def upgrade_real_programs(lab: Lab) -> None:
     changes(lab, ALL)
     is_as_before(before)
     for host in lab.three():
-        host.run(
-            f"etcd --version | grep -F {os.environ['EARLIER_VERSION']} && echo '#edited' >>/etc/etcd/etcd.conf"
-        )
-    changes_in_turn(
-        lab,
-        "-e",
-        "{etcd_version: latest, etcd_settings: {quota-backend-bytes: 3000000000}}",
-    )
+        host.run(f"etcd --version | grep -F {os.environ['EARLIER_VERSION']} && echo '#edited' >>/etc/etcd/etcd.conf")
+    changes_in_turn(lab, "-e", "{etcd_version: latest, etcd_settings: {quota-backend-bytes: 3000000000}}")
     for host in lab.three():
-        host.run(
-            f"etcd --version | grep -F {VERSION} && grep edited /etc/etcd/etcd.conf"
-        )
+        host.run(f"etcd --version | grep -F {VERSION} && grep edited /etc/etcd/etcd.conf")
     lab.is_whole(*lab.three())
     changes(lab, "")
 
@@ -77,9 +67,7 @@ def upgrade_release_by_role(lab: Lab) -> None:
     serve_repositories()
     write_inventory(WORK / "no-tokens", ALL)
     # This Ansible cannot manage Python 2.7.
-    INVENTORY.write_text(
-        INVENTORY.read_text().replace(" ansible_python_interpreter=/opt/python", "")
-    )
+    INVENTORY.write_text(INVENTORY.read_text().replace(" ansible_python_interpreter=/opt/python", ""))
     form_by_hand(lab)
     lab.write_to(*lab.three())
     refuse_older_release(lab)

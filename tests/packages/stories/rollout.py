@@ -41,12 +41,9 @@ class Controller(threading.Thread):
 
     def call(self, path: str, body: dict | None = None) -> dict:
         headers = {"Authorization": "Bearer test", "Content-Type": "application/json"}
-        request = urllib.request.Request(
-            f"https://{WIRE}:6443{path}", body and json.dumps(body).encode(), headers
-        )
+        request = urllib.request.Request(f"https://{WIRE}:6443{path}", body and json.dumps(body).encode(), headers)
         opener = urllib.request.build_opener(
-            urllib.request.ProxyHandler({}),
-            urllib.request.HTTPSHandler(context=self.context),
+            urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=self.context)
         )
         try:
             with opener.open(request, timeout=LEASE / 2) as response:
@@ -55,9 +52,7 @@ class Controller(threading.Thread):
             raise Failure(f"the API server: {error}") from error
 
     def create(self) -> None:
-        created = self.call(
-            CONFIG_MAPS, {"metadata": {"generateName": f"at-{time.monotonic_ns()}-"}}
-        )
+        created = self.call(CONFIG_MAPS, {"metadata": {"generateName": f"at-{time.monotonic_ns()}-"}})
         self.created.append(created["metadata"]["name"])
 
     def run(self) -> None:
@@ -73,24 +68,17 @@ class Controller(threading.Thread):
 
     def goes_on(self) -> None:
         count = len(self.created) + 10
-        eventually(
-            lambda: require(len(self.created) > count, "the API server takes no writes")
-        )
+        eventually(lambda: require(len(self.created) > count, "the API server takes no writes"))
 
     def has_lost_nothing(self, hosts: list[Machine]) -> None:
         self.goes_on()
         created = set(self.created)
         for host in hosts:
-            keys = eventually(
-                host.ask, "get --prefix --keys-only /registry/configmaps/default/"
-            ).split()
+            keys = eventually(host.ask, "get --prefix --keys-only /registry/configmaps/default/").split()
             lost = created - {key.rpartition("/")[2] for key in keys}
             require(not lost, f"{host.name} has lost {lost}")
         cached = eventually(self.call, f"{CONFIG_MAPS}?resourceVersion=0")["items"]
-        require(
-            created <= {item["metadata"]["name"] for item in cached},
-            "the API server's watch has missed events",
-        )
+        require(created <= {item["metadata"]["name"] for item in cached}, "the API server's watch has missed events")
 
 
 def peer_url(host: Machine) -> str:
@@ -100,48 +88,25 @@ def peer_url(host: Machine) -> str:
 def start_go_member(lab: Lab, number: int) -> None:
     host = lab.new_host(number)
     go_etcd = Path(os.environ["ETCD_NEWEST_REFERENCE_DIR"], "etcd")
-    mounts = {
-        "/root/go-etcd": go_etcd,
-        "/root/etcd": PROGRAMS / "etcd",
-        "/root/etcdutl": PROGRAMS / "etcdutl",
-    }
-    host.nspawn_options = [
-        f"--bind-ro={source}:{inside}" for inside, source in mounts.items()
-    ]
+    mounts = {"/root/go-etcd": go_etcd, "/root/etcd": PROGRAMS / "etcd", "/root/etcdutl": PROGRAMS / "etcdutl"}
+    host.nspawn_options = [f"--bind-ro={source}:{inside}" for inside, source in mounts.items()]
     power_on(host)
     copy(host.path("/etc/etcd-ssl"), CLIENT)
     files = {"TRUSTED_CA": "ca.crt", "CERT": "writer.crt", "KEY": "writer.key"}
     settings = [
         f"NAME={host.name}",
         "DATA_DIR=/var/lib/etcd",
-        *(
-            f"{use}_CLIENT_URLS=https://{host.address}:2379"
-            for use in ("LISTEN", "ADVERTISE")
-        ),
-        *(
-            f"{use}_PEER_URLS={peer_url(host)}"
-            for use in ("LISTEN", "INITIAL_ADVERTISE")
-        ),
-        "INITIAL_CLUSTER="
-        + ",".join(
-            f"{known.name}={peer_url(known)}" for known in lab.machines.values()
-        ),
+        *(f"{use}_CLIENT_URLS=https://{host.address}:2379" for use in ("LISTEN", "ADVERTISE")),
+        *(f"{use}_PEER_URLS={peer_url(host)}" for use in ("LISTEN", "INITIAL_ADVERTISE")),
+        "INITIAL_CLUSTER=" + ",".join(f"{known.name}={peer_url(known)}" for known in lab.machines.values()),
         f"INITIAL_CLUSTER_STATE={'new' if number == 1 else 'existing'}",
-        *(
-            f"{side}{part}_FILE=/etc/etcd-ssl/{file}"
-            for side in ("", "PEER_")
-            for part, file in files.items()
-        ),
+        *(f"{side}{part}_FILE=/etc/etcd-ssl/{file}" for side in ("", "PEER_") for part, file in files.items()),
         *(f"{side}CLIENT_CERT_AUTH=true" for side in ("", "PEER_")),
     ]
     host.write("/etc/etcd.env", "".join(f"ETCD_{setting}\n" for setting in settings))
     host.write("/etc/systemd/system/etcd.service", UNIT)
-    added = number > 1 and eventually(
-        lab[1].ask, f"member add {host.name} --learner --peer-urls {peer_url(host)}"
-    )
-    host.run(
-        "install /root/go-etcd /usr/bin/etcd && systemctl daemon-reload && systemctl enable --now etcd"
-    )
+    added = number > 1 and eventually(lab[1].ask, f"member add {host.name} --learner --peer-urls {peer_url(host)}")
+    host.run("install /root/go-etcd /usr/bin/etcd && systemctl daemon-reload && systemctl enable --now etcd")
     if added:
         eventually(lab[1].ask, f"member promote {added.split()[1]}")
 
@@ -165,9 +130,7 @@ def start_api_server(hosts: list[Machine]) -> None:
     }
     program = Path(os.environ["KUBERNETES_DIR"], "kube-apiserver")
     words = [f"--{name}={value}" for name, value in flags.items()]
-    subprocess.Popen(
-        [program, *words], env={}, stderr=(WORK / "kube-apiserver.log").open("w")
-    )
+    subprocess.Popen([program, *words], env={}, stderr=(WORK / "kube-apiserver.log").open("w"))
 
 
 @chapter
@@ -179,9 +142,7 @@ def migrate_in_turn(lab: Lab, controller: Controller) -> None:
         host.play("exchange")
         host.says("ready to convert*" if host is lab[1] else "serving*")
     controller.has_lost_nothing(lab.three())
-    print(
-        f"the longest pause of the API server's writes was {controller.longest_pause:.1f} s"
-    )
+    print(f"the longest pause of the API server's writes was {controller.longest_pause:.1f} s")
 
 
 @chapter
@@ -190,9 +151,7 @@ def go_back(lab: Lab, controller: Controller) -> None:
         host.run("systemctl stop etcd")
     for host in lab.three():
         host.run("/root/etcdutl revert --data-dir /var/lib/etcd")
-        host.run(
-            "install /root/go-etcd /usr/bin/etcd && systemctl start --no-block etcd"
-        )
+        host.run("install /root/go-etcd /usr/bin/etcd && systemctl start --no-block etcd")
     controller.has_lost_nothing(lab.three())
 
 

@@ -9,34 +9,16 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from client import ERRORS, Client
-from go_hosts import (
-    make_old_certificates,
-    new_centos_host,
-    old_settings,
-    use_old_gateway,
-)
+from go_hosts import make_old_certificates, new_centos_host, old_settings, use_old_gateway
 from hosts import LAYERS, SOURCE, WIRE, WORK, Failure, eventually, power_on, require
-from lab import (
-    BUILT,
-    CLIENT,
-    CLIENT_FILES,
-    OUTSIDE,
-    Lab,
-    Machine,
-    chapter,
-    copy,
-    is_as_before,
-    state_of,
-)
+from lab import BUILT, CLIENT, CLIENT_FILES, OUTSIDE, Lab, Machine, chapter, copy, is_as_before, state_of
 from rollout import Controller, start_api_server
 from setups import OPENSSL_CA, token_in
 
 OLD_CA = "--cacert /etc/etcd/ssl/ca.crt --cert /etc/etcd/ssl/writer.crt --key /etc/etcd/ssl/writer.key"
 ADMIN = "/etc/etcd/pki/clients/admin.crt"
 LOAD_BALANCER = "etcd.example.org"
-OLD_HOSTS = (
-    f"IP:10.0.0.5,IP:10.0.0.6,IP:10.0.0.7,DNS:{LOAD_BALANCER},DNS:*.db.example.org"
-)
+OLD_HOSTS = f"IP:10.0.0.5,IP:10.0.0.6,IP:10.0.0.7,DNS:{LOAD_BALANCER},DNS:*.db.example.org"
 # The package's sandbox hides this directory.
 IN_A_HOME = "/home/ops/ssl"
 # A setting that no default of ours has.
@@ -71,13 +53,8 @@ def as_flags(settings: dict[str, str]) -> str:
 
 def new_debian_host(lab: Lab, number: int, variables: list[str]) -> Machine:
     host = lab[number]
-    mounts = {
-        "/srv/theirs": os.environ["DEBIAN_ETCD_DIR"],
-        "/srv/etcd": BUILT / "first",
-    }
-    host.nspawn_options = [
-        f"--bind-ro={source}:{inside}" for inside, source in mounts.items()
-    ]
+    mounts = {"/srv/theirs": os.environ["DEBIAN_ETCD_DIR"], "/srv/etcd": BUILT / "first"}
+    host.nspawn_options = [f"--bind-ro={source}:{inside}" for inside, source in mounts.items()]
     power_on(host)
     host.run("dpkg --install /srv/theirs/*.deb && mkdir -p /etc/etcd")
     if CLIENT.exists():
@@ -89,34 +66,24 @@ def new_debian_host(lab: Lab, number: int, variables: list[str]) -> Machine:
 
 
 def replace_debians_etcd(host: Machine) -> None:
-    host.run(
-        "dpkg --remove etcd-server etcd-client && REPLACE_GO_ETCD=unchecked dpkg --install /srv/etcd/*.deb"
-    )
+    host.run("dpkg --remove etcd-server etcd-client && REPLACE_GO_ETCD=unchecked dpkg --install /srv/etcd/*.deb")
 
 
 def start_by_hand(host: Machine, program: str) -> None:
-    host.spawn(
-        "etcd",
-        f"exec {program} --data-dir /opt/etcd/data {as_flags(plaintext_settings(host))}",
-    )
+    host.spawn("etcd", f"exec {program} --data-dir /opt/etcd/data {as_flags(plaintext_settings(host))}")
 
 
 @chapter
 def plaintext_cluster_of_three_kinds(lab: Lab) -> None:
     """db1 has Debian's package, db2 a unit of another name with data in /root, and db3 was started by hand."""
     db1 = lab.new_host(1, LAYERS / "guest")
-    variables = [
-        f"ETCD_{name.upper().replace('-', '_')}={value}"
-        for name, value in plaintext_settings(db1).items()
-    ]
+    variables = [f"ETCD_{name.upper().replace('-', '_')}={value}" for name, value in plaintext_settings(db1).items()]
     new_debian_host(lab, 1, variables)
     db2, db3 = lab.booted(2, 3)
     for host in (db2, db3):
         host.run("mkdir -p /opt/go")
         copy(host.path("/opt/go"), db1.path("/usr/bin/etcd"))
-    unit = OTHER_UNIT.format(
-        flags=f"--data-dir /root/etcd-data {as_flags(plaintext_settings(db2))}"
-    )
+    unit = OTHER_UNIT.format(flags=f"--data-dir /root/etcd-data {as_flags(plaintext_settings(db2))}")
     db2.write("/etc/systemd/system/etcd3.service", unit.replace("/usr/bin", "/opt/go"))
     db2.run("systemctl enable etcd3 && systemctl start --no-block etcd3")
     start_by_hand(db3, "/opt/go/etcd")
@@ -132,10 +99,7 @@ def plaintext_cluster_of_three_kinds(lab: Lab) -> None:
 
 def identities(lab: Lab) -> list[tuple[str, str, str]]:
     listed = eventually(lambda: lab.call(lab[2], "cluster/member/list"))
-    return sorted(
-        (listed["header"]["cluster_id"], member["ID"], member["name"])
-        for member in listed["members"]
-    )
+    return sorted((listed["header"]["cluster_id"], member["ID"], member["name"]) for member in listed["members"])
 
 
 def findings(host: Machine, flags: str = "") -> dict[str, dict]:
@@ -147,26 +111,15 @@ def advised(host: Machine, finding: str, kind: str, flags: str = "") -> str:
     def find() -> str:
         found = findings(host, flags)
         remedies = found.get(finding, {}).get("remedies", [])
-        commands = [
-            remedy["command"] for remedy in remedies if remedy.get("kind") == kind
-        ]
-        require(
-            commands,
-            f"doctor on {host.name} has no {finding} that advises {kind}: {json.dumps(found)}",
-        )
+        commands = [remedy["command"] for remedy in remedies if remedy.get("kind") == kind]
+        require(commands, f"doctor on {host.name} has no {finding} that advises {kind}: {json.dumps(found)}")
         return commands[0]
 
     return eventually(find)
 
 
 def join(lab: Lab, host: Machine) -> str:
-    token = token_in(
-        lab[1].play(
-            "take-over-token",
-            edit=lambda text: text.replace("db2", host.name),
-            compared=False,
-        )
-    )
+    token = token_in(lab[1].play("take-over-token", edit=lambda text: text.replace("db2", host.name), compared=False))
     host.play("take-over-join", token, compared=False)
     return token
 
@@ -187,34 +140,22 @@ def is_refused(lab: Lab, host: Machine, tls: ssl.SSLContext | None, port: int) -
             status = client.connection.getresponse().status
     except ERRORS:
         return
-    raise Failure(
-        f"port {port} of {host.name} responds with {status} to a client with the old settings"
-    )
+    raise Failure(f"port {port} of {host.name} responds with {status} to a client with the old settings")
 
 
 def enrol_writer(lab: Lab, name: str = "writer") -> None:
     """The writer changes to a certificate that a token has got, as an application's does."""
     host = lab[3]
-    printed = host.run(
-        f"etcd join {lab[1].token(f'--role client --name {name}')} --pki-dir /root/app"
-    )
-    require(
-        "https://10.0.0.5:2379" in printed and "http://" not in printed,
-        f"the application gets: {printed}",
-    )
+    printed = host.run(f"etcd join {lab[1].token(f'--role client --name {name}')} --pki-dir /root/app")
+    require("https://10.0.0.5:2379" in printed and "http://" not in printed, f"the application gets: {printed}")
     lab.become_client(
-        *(
-            host.path(f"/root/app/{file}")
-            for file in ("ca.crt", f"clients/{name}.crt", f"clients/{name}.key")
-        )
+        *(host.path(f"/root/app/{file}") for file in ("ca.crt", f"clients/{name}.crt", f"clients/{name}.key"))
     )
     lab.is_whole(*lab.three())
 
 
 @chapter
-def ends_without_a_restart(
-    lab: Lab, old_tls: ssl.SSLContext | None, way: str, name: str = "writer"
-) -> None:
+def ends_without_a_restart(lab: Lab, old_tls: ssl.SSLContext | None, way: str, name: str = "writer") -> None:
     db1 = lab[1]
     db1.fails(advised(db1, "transition", "finish-transition"), f"{WIRE} {way}")
     enrol_writer(lab, name)
@@ -246,32 +187,15 @@ def is_closed(lab: Lab, old_tls: ssl.SSLContext | None) -> None:
 
 @chapter
 def renews_two_months_later(lab: Lab) -> None:
-    subprocess.run(
-        [
-            "cc",
-            "-shared",
-            "-fPIC",
-            "-o",
-            WORK / "clock.so",
-            SOURCE / "tests/it/support/clock.c",
-        ],
-        check=True,
-    )
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", WORK / "clock.so", SOURCE / "tests/it/support/clock.c"], check=True)
     variables = {"LD_PRELOAD": "/usr/lib/clock.so", "CLOCK_OFFSET": "/etc/clock-offset"}
-    lines = "".join(
-        f"Environment={name}={value}\n" for name, value in variables.items()
-    )
+    lines = "".join(f"Environment={name}={value}\n" for name, value in variables.items())
     for host in lab.three():
         copy(host.path("/usr/lib"), WORK / "clock.so")
         host.write("/etc/clock-offset", "0")
         for unit in ("etcd", "etcd-issuer"):
-            host.write(
-                f"/etc/systemd/system/{unit}.service.d/clock.conf",
-                f"[Service]\n{lines}",
-            )
-        host.run(
-            "chmod 644 /usr/lib/clock.so /etc/clock-offset && systemctl daemon-reload && systemctl restart etcd"
-        )
+            host.write(f"/etc/systemd/system/{unit}.service.d/clock.conf", f"[Service]\n{lines}")
+        host.run("chmod 644 /usr/lib/clock.so /etc/clock-offset && systemctl daemon-reload && systemctl restart etcd")
         host.variables |= variables
     lab.ends_well(*lab.three())
     before = {host: host.certificates() for host in lab.three()}
@@ -279,10 +203,7 @@ def renews_two_months_later(lab: Lab) -> None:
         host.write("/etc/clock-offset", str(61 * 86400))
 
     def has_renewed(host: Machine) -> None:
-        require(
-            not set(host.certificates()) & set(before[host]),
-            f"{host.name} has not renewed all its certificates",
-        )
+        require(not set(host.certificates()) & set(before[host]), f"{host.name} has not renewed all its certificates")
         host.run("etcdctl endpoint health --cluster")
 
     for host in lab.three():
@@ -294,23 +215,11 @@ def refuses_mistakes(lab: Lab) -> None:
     db1, db2, db3 = lab.three()
     db2.fails("etcd init", "db1 has been taken over already")
     printed = db1.run("etcd cert token create --role member --name etcd2 2>&1")
-    require(
-        'no member is named "etcd2"' in printed,
-        f"a token for a stranger gets no warning: {printed}",
-    )
+    require('no member is named "etcd2"' in printed, f"a token for a stranger gets no warning: {printed}")
     db1.run(printed.split("If you meant one of them, run `")[1].split("`")[0])
-    db2.fails(
-        f"etcd join {db1.token('--role member --name db3')}",
-        'this machine is the member "db2"',
-    )
-    db2.fails(
-        f"etcd join {db1.token('--role member --name db2')} --address 127.0.0.1",
-        "leave out --address",
-    )
-    db1.fails(
-        "etcd cert transition finish --accept-loss access",
-        "db2 has not been taken over",
-    )
+    db2.fails(f"etcd join {db1.token('--role member --name db3')}", 'this machine is the member "db2"')
+    db2.fails(f"etcd join {db1.token('--role member --name db2')} --address 127.0.0.1", "leave out --address")
+    db1.fails("etcd cert transition finish --accept-loss access", "db2 has not been taken over")
     db1.fails("etcd cert rotate-ca start", "transition")
     db3.end("etcd")
     db2.fails(f"etcd join {db1.token('--role member --name db2')}", "db3 is down")
@@ -323,41 +232,21 @@ def refuses_mistakes(lab: Lab) -> None:
 
 def advises_first(host: Machine, finding: str, words: str) -> None:
     remedies = findings(host).get(finding, {}).get("remedies", [])
-    require(
-        remedies and words in json.dumps(remedies[0]),
-        f"for {finding}, doctor on {host.name} advises {remedies}",
-    )
+    require(remedies and words in json.dumps(remedies[0]), f"for {finding}, doctor on {host.name} advises {remedies}")
 
 
 def keeps_a_stopped_member_from_starting_empty(lab: Lab) -> None:
     """Nothing on db3 knows where the member that a shell has started keeps its data."""
     db1, _, db3 = lab.three()
     for command in ("status", "finish"):
-        db1.fails(
-            f"etcd cert transition {command}",
-            "if db3 has stopped, start it with the unit or the command line",
-        )
-    eventually(
-        advises_first, db1, "member-down", "start it with its old unit or command line"
-    )
+        db1.fails(f"etcd cert transition {command}", "if db3 has stopped, start it with the unit or the command line")
+    eventually(advises_first, db1, "member-down", "start it with its old unit or command line")
     advises_first(db3, "service", "start that member as before")
-    db3.fails(
-        f"etcd join {db1.token('--role member --name db3')}",
-        "start it with its old unit or command line",
-    )
-    db3.fails(
-        f"etcd join {db1.token('--role member --name db2')}",
-        'this token is for "db2". Only if "db2" has lost',
-    )
+    db3.fails(f"etcd join {db1.token('--role member --name db3')}", "start it with its old unit or command line")
+    db3.fails(f"etcd join {db1.token('--role member --name db2')}", 'this token is for "db2". Only if "db2" has lost')
     advice = json.dumps(findings(db3)["join-unfinished"]["remedies"])
-    require(
-        "first start that member with its old unit" in advice,
-        f"doctor advises {advice}",
-    )
-    db1.fails(
-        "etcd leave db2 --dry-run",
-        "db3 is down: first restart etcd with the unit or the command line",
-    )
+    require("first start that member with its old unit" in advice, f"doctor advises {advice}")
+    db1.fails("etcd leave db2 --dry-run", "db3 is down: first restart etcd with the unit or the command line")
 
 
 @chapter
@@ -369,17 +258,11 @@ def goes_back(lab: Lab) -> None:
     command = db3.run("etcd cert transition abort").splitlines()[-1].strip()
     db3.spawn("etcd", command.replace("&& ", "&& exec "))
     lab.wait_until_whole()
-    db2.run(
-        "etcd cert transition abort && systemctl is-enabled etcd3 && ! systemctl is-enabled etcd"
-    )
+    db2.run("etcd cert transition abort && systemctl is-enabled etcd3 && ! systemctl is-enabled etcd")
     db1.play("transition-abort")
-    db1.run(
-        "systemctl is-enabled etcd2 && systemctl cat etcd | grep DAEMON_ARGS && etcdctl get first | grep day"
-    )
+    db1.run("systemctl is-enabled etcd2 && systemctl cat etcd | grep DAEMON_ARGS && etcdctl get first | grep day")
     for host in lab.three():
-        host.finds_nothing(
-            "/etc/etcd /etc/systemd/system -name '*transition*' -o -name '*.key'"
-        )
+        host.finds_nothing("/etc/etcd /etc/systemd/system -name '*transition*' -o -name '*.key'")
         host.fails("systemctl is-active etcd-issuer")
     has_kept_writing(lab)
 
@@ -397,26 +280,18 @@ def survives_a_power_loss_between_two_units(lab: Lab) -> None:
     db2.kill()
     script.write_text(text)
     power_on(db2)
-    db2.run(
-        "! systemctl start etcd && systemctl start etcd3 && ! systemctl is-active etcd3"
-    )
+    db2.run("! systemctl start etcd && systemctl start etcd3 && ! systemctl is-active etcd3")
     found = findings(db2)
-    require(
-        "join-unfinished" in found and "denied" not in found, f"doctor finds {found}"
-    )
+    require("join-unfinished" in found and "denied" not in found, f"doctor finds {found}")
     summary = found["join-unfinished"]["summary"]
     require(summary.startswith("`etcd join` is unfinished"), f"doctor says: {summary}")
     for command in ("etcd rejoin", "etcd cert transition status"):
-        db2.fails(
-            command, "`etcd join` has not finished on this machine; repeat that command"
-        )
+        db2.fails(command, "`etcd join` has not finished on this machine; repeat that command")
     db2.run(f"etcd join {token}")
     before = process(db2)
     db2.run(f"etcd join {token}")
     require(process(db2) == before, "a repeated join has restarted the member")
-    db2.run(
-        "systemctl start etcd3 && ! systemctl is-active etcd3 && test $(systemctl show -p Nice --value etcd) = 3"
-    )
+    db2.run("systemctl start etcd3 && ! systemctl is-active etcd3 && test $(systemctl show -p Nice --value etcd) = 3")
 
 
 @chapter
@@ -426,12 +301,7 @@ def keeps_old_clients_and_repairs_itself(lab: Lab) -> None:
     eventually(db3.run, "grep 10.0.0.6 /etc/etcd/pki/transition/old-clients.json")
     db3.run("systemctl stop etcd && rm -r /opt/etcd/data && etcd rejoin")
     findings(db1)
-    seen = {
-        client["address"]
-        for client in json.loads(db1.run("etcd cert transition status -w json"))[
-            "old_clients"
-        ]
-    }
+    seen = {client["address"] for client in json.loads(db1.run("etcd cert transition status -w json"))["old_clients"]}
     require(seen == {WIRE, db2.address}, f"the old clients are {seen}")
     lab.wait_until_whole()
 
@@ -466,9 +336,7 @@ def secure_plaintext(lab: Lab) -> None:
         connected.put("open")
         db3.play("transition-status")
         require(
-            advised(db3, "transition", "show-transition")
-            == "etcd cert transition status",
-            "doctor advises otherwise",
+            advised(db3, "transition", "show-transition") == "etcd cert transition status", "doctor advises otherwise"
         )
     ends_without_a_restart(lab, None, "in plaintext")
     states = state_of(*lab.three())
@@ -499,9 +367,7 @@ def with_invalid_hosts() -> str:
 def give_old_certificate(host: Machine, directory: str = "/etc/etcd/ssl") -> None:
     """The members' settings name the files of the writer, whose own copies stay on the workstation."""
     for ending in ("crt", "key"):
-        host.write(
-            f"{directory}/writer.{ending}", (CLIENT / f"member.{ending}").read_text()
-        )
+        host.write(f"{directory}/writer.{ending}", (CLIENT / f"member.{ending}").read_text())
 
 
 @chapter
@@ -515,11 +381,7 @@ def centos_cluster_with_own_ca(lab: Lab) -> None:
     issue_old_certificate("etcd", time.time() + 2 * 86400)
     for host in hosts:
         give_old_certificate(host)
-        host.append(
-            "/etc/etcd/etcd.conf",
-            "ETCD_CLIENT_CERT_AUTH=true",
-            "ETCD_LISTEN_METRICS_URLS=http://0.0.0.0:2381",
-        )
+        host.append("/etc/etcd/etcd.conf", "ETCD_CLIENT_CERT_AUTH=true", "ETCD_LISTEN_METRICS_URLS=http://0.0.0.0:2381")
         host.play("yum-replace", compared=False)
     lab.write_to(*hosts)
     lab.is_whole(*hosts)
@@ -549,13 +411,8 @@ def serves_name(lab: Lab, name: str) -> None:
 def refuses_unfit_cas(host: Machine) -> None:
     """Another certificate for the CA's key stands in for a CA with that limit."""
     limited = "openssl req -x509 -key ca.key -subj /CN=ca -days 9 -addext basicConstraints=critical,CA:true,pathlen:0"
-    host.write(
-        "/root/limited.crt", OUTSIDE.run(f"cd {CLIENT} && {limited} 2>/dev/null")
-    )
-    host.fails(
-        "etcd init --old-ca-key /root/ca-key.pem --old-ca limited.crt",
-        "Without --old-ca-key",
-    )
+    host.write("/root/limited.crt", OUTSIDE.run(f"cd {CLIENT} && {limited} 2>/dev/null"))
+    host.fails("etcd init --old-ca-key /root/ca-key.pem --old-ca limited.crt", "Without --old-ca-key")
     host.fails("etcd init --old-ca-key /etc/etcd/ssl/writer.key", "has not signed")
     host.finds_nothing("/etc/etcd/pki /etc/etcd/pki-issuer -type f")
 
@@ -574,36 +431,22 @@ def secure_own_ca(lab: Lab) -> None:
         print("LEFT OUT: kube-apiserver, which `.ci/run release transition` adds")
     before, old_tls = identities(lab), lab.tls
     db1.write("/root/ca-key.pem", (CLIENT / "ca.key").read_text())
-    require(
-        advised(
-            db1,
-            "certificate",
-            "take-over",
-            f"{OLD_CA} --endpoints https://10.0.0.5:2379",
-        ),
-        "no command",
-    )
+    require(advised(db1, "certificate", "take-over", f"{OLD_CA} --endpoints https://10.0.0.5:2379"), "no command")
     refuses_unfit_cas(db1)
     lab.writer.take_pause()
     db1.play("take-over-with-key")
     for host in (db2, db3):
         join(lab, host)
     has_kept_writing(lab)
-    db1.finds_nothing(
-        "/etc/etcd/pki /etc/etcd/pki-issuer -type f -exec cmp -s /root/ca-key.pem {} ';' -print"
-    )
+    db1.finds_nothing("/etc/etcd/pki /etc/etcd/pki-issuer -type f -exec cmp -s /root/ca-key.pem {} ';' -print")
     for name in (LOAD_BALANCER, "any.db.example.org"):
         serves_name(lab, name)
     OUTSIDE.run("curl --silent --fail --noproxy '*' http://10.0.0.6:2381/health")
     # The old CA must not vouch for new clients.
-    db1.fails(
-        f"openssl verify -purpose sslclient -CAfile /etc/etcd/ssl/ca.crt -untrusted {ADMIN} {ADMIN}"
-    )
+    db1.fails(f"openssl verify -purpose sslclient -CAfile /etc/etcd/ssl/ca.crt -untrusted {ADMIN} {ADMIN}")
     if controller:
         controller.has_lost_nothing(lab.three())
-        print(
-            f"the longest pause of the API server's writes was {controller.longest_pause:.1f} s"
-        )
+        print(f"the longest pause of the API server's writes was {controller.longest_pause:.1f} s")
         subprocess.run(["pkill", "--signal", "KILL", "kube-apiserver"], check=True)
     old_ca = (CLIENT / "ca.crt").read_text()
     ends_without_a_restart(lab, old_tls, 'with the old certificate "etcd"', "etcd")
@@ -619,11 +462,7 @@ def debian_cluster_with_own_ca(lab: Lab) -> None:
     lab.load_certificate()
     for number in (1, 2, 3):
         settings = old_settings(lab.new_host(number, LAYERS / "guest"), "TRUSTED_CA")
-        new_debian_host(
-            lab,
-            number,
-            [*settings, "ETCD_CLIENT_CERT_AUTH=true", "ETCD_PEER_CERT_ALLOWED_CN=etcd"],
-        )
+        new_debian_host(lab, number, [*settings, "ETCD_CLIENT_CERT_AUTH=true", "ETCD_PEER_CERT_ALLOWED_CN=etcd"])
     eventually(lab[1].ask, "put first day")
     for host in lab.three():
         replace_debians_etcd(host)
@@ -640,10 +479,7 @@ def denies_the_old_admin(lab: Lab) -> None:
         -addext basicConstraints=CA:false -keyout old-admin.key -out old-admin.crt""")
     files = (CLIENT_FILES[0], CLIENT / "old-admin.crt", CLIENT / "old-admin.key")
     users = db1.ask("user list")
-    for command in (
-        "etcd init --name db1 --address 10.0.0.5 --now && etcdctl get first",
-        "etcd cert transition abort",
-    ):
+    for command in ("etcd init --name db1 --address 10.0.0.5 --now && etcdctl get first", "etcd cert transition abort"):
         db1.run(command)
         lab.wait_until_whole()
         for host in lab.three():
@@ -657,10 +493,7 @@ def follows_a_renewal_behind_the_sandbox(host: Machine) -> None:
     issue_old_certificate("etcd", end)
     give_old_certificate(host, IN_A_HOME)
     date = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(end))
-    eventually(
-        host.run,
-        f"etcd cert transition status | grep -F '{IN_A_HOME}/writer.crt expires at {date}'",
-    )
+    eventually(host.run, f"etcd cert transition status | grep -F '{IN_A_HOME}/writer.crt expires at {date}'")
 
 
 def secure_without_key(lab: Lab) -> None:
@@ -678,10 +511,7 @@ def secure_without_key(lab: Lab) -> None:
     has_kept_writing(lab)
     users = lab[1].ask("user list")
     ends_without_a_restart(lab, old_tls, 'with the old certificate "etcd"', "etcd")
-    require(
-        lab[1].run("etcdctl user list").split() == users.split() == ["etcd", "root"],
-        "a user has been added",
-    )
+    require(lab[1].run("etcdctl user list").split() == users.split() == ["etcd", "root"], "a user has been added")
     lab.ends_well(*lab.three())
 
 
@@ -695,18 +525,10 @@ def secure_after_expiry(lab: Lab) -> None:
         give_old_certificate(host)
         host.run("systemctl restart --no-block etcd")
     db1.write("/root/ca-key.pem", (CLIENT / "ca.key").read_text())
-    require(
-        advised(db1, "certificate", "take-over") == "etcd init",
-        "doctor advises another command",
-    )
+    require(advised(db1, "certificate", "take-over") == "etcd init", "doctor advises another command")
     printed = db1.play("take-over-with-key", compared=False)
-    require(
-        re.search("votes once a majority", printed), f"`etcd init` prints: {printed}"
-    )
-    require(
-        'not valid: "", "*", "10.0.0.0/8"' in printed,
-        f"`etcd init` does not list the invalid names: {printed}",
-    )
+    require(re.search("votes once a majority", printed), f"`etcd init` prints: {printed}")
+    require('not valid: "", "*", "10.0.0.0/8"' in printed, f"`etcd init` does not list the invalid names: {printed}")
     db2.fails("etcd init", "db1 has been taken over already")
     db1.fails("etcd cert transition abort", "old certificates have expired")
     for host in (db2, db3):
@@ -727,19 +549,12 @@ def sole_member_under_the_tutorials_unit(lab: Lab) -> None:
     host.run("systemctl enable --now etcd && etcdctl put first day")
     host.fails("etcd init", "reinstall")
     printed = host.run("dpkg --install /srv/etcd/*.deb && etcd init 2>&1")
-    require(
-        "as the user root" in printed,
-        f"the plan does not name the member's user: {printed}",
-    )
+    require("as the user root" in printed, f"the plan does not name the member's user: {printed}")
     host.run("etcdctl --endpoints http://localhost:2379 get first | grep day")
     host.fails("etcd cert transition finish", "in plaintext")
-    host.run(
-        "etcd cert transition finish --accept-loss access && etcdctl get first | grep day"
-    )
+    host.run("etcd cert transition finish --accept-loss access && etcdctl get first | grep day")
     host.fails("etcdctl --endpoints http://localhost:2379 get first")
-    host.run(
-        f"etcd init --address {host.address} --now && etcdctl get first | grep day"
-    )
+    host.run(f"etcd init --address {host.address} --now && etcdctl get first | grep day")
     eventually(host.run, "etcdctl doctor")
     host.play("take-over-user")
     host.run(f'grep -w "^Uid:.$(id -u etcd)" /proc/{process(host).strip()}/status')
@@ -758,10 +573,7 @@ def mends_two_first_members(lab: Lab) -> None:
     db1.run("systemctl start etcd")
     lab.wait_until_whole()
     db1.fails("etcd cert transition status", "db2 has CAs of its own")
-    db2.fails(
-        f"etcd join {db1.token('--role member --name db2')}",
-        "run `etcd cert transition abort` here",
-    )
+    db2.fails(f"etcd join {db1.token('--role member --name db2')}", "run `etcd cert transition abort` here")
     db2.run("etcd cert transition abort")
     join(lab, db2)
     db1.run("etcd cert transition status")
@@ -771,36 +583,17 @@ def mends_two_first_members(lab: Lab) -> None:
 def joins_twice_and_at_once(lab: Lab) -> None:
     """db2 goes back, and then joins at the same moment as db3."""
     db1, db2, db3 = lab.three()
-    serial = (
-        OUTSIDE.run(
-            f"openssl x509 -noout -serial -in {db2.path('/etc/etcd/pki/peer.crt')}"
-        )
-        .split("=")[1]
-        .strip()
-    )
+    serial = OUTSIDE.run(f"openssl x509 -noout -serial -in {db2.path('/etc/etcd/pki/peer.crt')}").split("=")[1].strip()
     db2.run("etcd cert transition abort")
     lab.wait_until_whole()
-    tokens = {
-        host: db1.token(f"--role member --name {host.name} --can-issue")
-        for host in (db2, db3)
-    }
+    tokens = {host: db1.token(f"--role member --name {host.name} --can-issue") for host in (db2, db3)}
     with ThreadPoolExecutor() as pool:
-        printed = list(
-            pool.map(lambda host: host.run(f"etcd join {tokens[host]} 2>&1"), tokens)
-        )
-    waited = [
-        text for text in printed if "waiting until another member has restarted" in text
-    ]
+        printed = list(pool.map(lambda host: host.run(f"etcd join {tokens[host]} 2>&1"), tokens))
+    waited = [text for text in printed if "waiting until another member has restarted" in text]
     db3.run("test -d /var/lib/etcd/default.etcd/set-aside")
     require(len(waited) == 1, f"the joins have not taken turns: {printed}")
-    require(
-        db1.run("etcdctl lease list").startswith("found 0 leases"),
-        "a join has left its lease",
-    )
-    eventually(
-        OUTSIDE.run,
-        f"openssl crl -noout -text -in {db1.path('/etc/etcd/pki/peer.crl')} | grep -i {serial}",
-    )
+    require(db1.run("etcdctl lease list").startswith("found 0 leases"), "a join has left its lease")
+    eventually(OUTSIDE.run, f"openssl crl -noout -text -in {db1.path('/etc/etcd/pki/peer.crl')} | grep -i {serial}")
     has_kept_writing(lab)
 
 
@@ -832,31 +625,19 @@ def replaces_no_member_before_the_end(lab: Lab) -> None:
     lab.hosts[:] = [db1, db2]
     token = db1.token("--role member --name db3 --can-issue")
     for command in ("rejoin", "join"):
-        db3.fails(
-            f"etcd {command} {token} --force",
-            "`etcd leave db3` and then `etcd cert transition finish`",
-        )
+        db3.fails(f"etcd {command} {token} --force", "`etcd leave db3` and then `etcd cert transition finish`")
     advice = json.dumps(findings(db2)["member-down"]["remedies"])
     require(
-        "etcd cert transition status" in advice
-        and "join -" not in advice
-        and "token create" not in advice,
+        "etcd cert transition status" in advice and "join -" not in advice and "token create" not in advice,
         f"doctor advises {advice}",
     )
     db2.fails("etcd cert transition status", "if it is lost, run `etcd leave db3`")
     db2.run("etcd leave db3")
-    seen = {
-        client["address"]
-        for client in json.loads(db1.run("etcd cert transition status -w json"))[
-            "old_clients"
-        ]
-    }
+    seen = {client["address"] for client in json.loads(db1.run("etcd cert transition status -w json"))["old_clients"]}
     require(seen == {WIRE}, f"the old clients are {seen}")
     db1.run("etcd cert transition finish --accept-loss access")
     db3.run(f"etcd config set {OWN_SETTING}=200")
-    db3.run(
-        f"etcd join {db1.token('--role member --name db3 --can-issue')} --force --now"
-    )
+    db3.run(f"etcd join {db1.token('--role member --name db3 --can-issue')} --force --now")
 
 
 @chapter
@@ -869,10 +650,7 @@ def returns_after_a_power_cut(lab: Lab) -> None:
     for host in lab.three():
         eventually(host.run, "etcdctl doctor")
         found = findings(host)
-        require(
-            "clients-refused" not in found,
-            f"doctor on {host.name} finds {found.get('clients-refused')}",
-        )
+        require("clients-refused" not in found, f"doctor on {host.name} finds {found.get('clients-refused')}")
 
 
 def secure_with_a_lost_member(lab: Lab) -> None:
@@ -897,11 +675,7 @@ def secure_other_setups(lab: Lab) -> None:
     hosts = lab.booted(1, 2, 3)
     for host in hosts:
         copy(host.path("/etc/etcd/ssl"), CLIENT)
-        settings = [
-            line
-            for line in old_settings(host, "CA")
-            if not re.match("ETCD_(CA|PEER_[A-Z]+)_FILE", line)
-        ]
+        settings = [line for line in old_settings(host, "CA") if not re.match("ETCD_(CA|PEER_[A-Z]+)_FILE", line)]
         host.append("/etc/etcd/etcd.conf", *settings, "ETCD_PEER_AUTO_TLS=true")
         host.run(
             "chown -R etcd: /etc/etcd/ssl && chmod 600 /etc/etcd/ssl/*.key && systemctl enable --now --no-block etcd"

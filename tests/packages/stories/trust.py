@@ -6,26 +6,14 @@ import subprocess
 import traceback
 from collections.abc import Callable, Iterable
 
-from disasters import (
-    SAFE,
-    backups_of,
-    join_new_host,
-    new_host_with,
-    recover_on,
-    save_trust_of,
-)
+from disasters import SAFE, backups_of, join_new_host, new_host_with, recover_on, save_trust_of
 from holders import HOLDERS, Holder, copy_disk, new_client, revoke_behind_proxies
 from hosts import SOURCE, WORK, Failure, eventually, power_off, power_on, require
 from lab import CLIENT, OUTSIDE, Lab, Machine, chapter, copy
 from life import ROOT_KEY, has_shared_name, one_node_with_data
 from setups import token_in
 
-APP, EARLY, JOB, PREVIOUS_JOB = (
-    Holder("app"),
-    Holder("early"),
-    Holder("job"),
-    Holder("job", "previous"),
-)
+APP, EARLY, JOB, PREVIOUS_JOB = Holder("app"), Holder("early"), Holder("job"), Holder("job", "previous")
 MASTER_KEY = "/etc/etcd/encryption.key"
 FORMED = WORK / "formed"
 USERS = {"root": "root", "writer": "root", "backup": "etcd:snapshot"}
@@ -70,9 +58,7 @@ def form_used_cluster(lab: Lab) -> None:
     db3.run(f"etcd cert join {db1.token('--role member --name db3 --can-issue')} --now")
     db2.run("etcdctl role add etcd:snapshot")
     for user, role in USERS.items():
-        db2.run(
-            f"etcdctl user add {user} --no-password && etcdctl user grant-role {user} {role}"
-        )
+        db2.run(f"etcdctl user add {user} --no-password && etcdctl user grant-role {user} {role}")
     db2.run("etcdctl auth enable")
     new_client("app", db3)
     new_client("early", db1)
@@ -83,10 +69,7 @@ def form_used_cluster(lab: Lab) -> None:
 
     db2.run(f"etcd cert join {db1.token('--role client --name backup')}")
     db3.run("etcd cert issue client backup && etcd cert issue client admin --force")
-    settings = re.findall(
-        r"(?m)^ETCDCTL_[A-Z]*=\S*$",
-        (SOURCE / "docs/operate/users-and-roles.md").read_text(),
-    )
+    settings = re.findall(r"(?m)^ETCDCTL_[A-Z]*=\S*$", (SOURCE / "docs/operate/users-and-roles.md").read_text())
     for host in (db2, db3):
         host.append("/etc/etcd/backup.conf", *settings)
         host.run("grep backup.key /etc/etcd/backup.conf && systemctl start etcd-backup")
@@ -109,13 +92,8 @@ def watch_until_deleted(lab: Lab) -> None:
 
 def shows_masked_password(host: Machine) -> None:
     request = r'printf "GET /debug/vars HTTP/1.0\r\n\r\n"'
-    page = host.run(
-        f"bash -c 'exec 3<>/dev/tcp/127.0.0.1/3379 && {request} >&3 && cat <&3'"
-    )
-    require(
-        "discovery-password" in page and "swordfish" not in page,
-        f"/debug/vars has: {page}",
-    )
+    page = host.run(f"bash -c 'exec 3<>/dev/tcp/127.0.0.1/3379 && {request} >&3 && cat <&3'")
+    require("discovery-password" in page and "swordfish" not in page, f"/debug/vars has: {page}")
 
 
 @chapter
@@ -125,9 +103,7 @@ def revocations(lab: Lab) -> None:
     EARLY.is_shut_out(db1, db2, db3)
     revoke_behind_proxies(db1, db2, db3)
     copy(db2.path("/etc/etcd/pki/clients"), Holder("stolen").certificate)
-    db2.run(
-        "etcd cert status | grep 'stolen.crt.*revoked' && rm /etc/etcd/pki/clients/stolen.crt"
-    )
+    db2.run("etcd cert status | grep 'stolen.crt.*revoked' && rm /etc/etcd/pki/clients/stolen.crt")
 
     PREVIOUS_JOB.is_served(db1, db2)
     copy(db3.path("/root"), JOB.certificate)
@@ -151,17 +127,12 @@ def retire_from_first(lab: Lab, number: int) -> None:
         holder.is_served(db1)
     result = db1.attempt(f"etcd leave db{number} 2>&1")
     print(f"etcd leave db{number} exits with {result.returncode}: {result.stdout}")
-    left = "\n".join(
-        line for line in result.stdout.splitlines() if "is not revoked" in line
-    ).lower()
+    left = "\n".join(line for line in result.stdout.splitlines() if "is not revoked" in line).lower()
     for holder in holders:
         printed = OUTSIDE.run(f"openssl x509 -noout -serial -in {holder.certificate}")
         serial = printed.strip().removeprefix("serial=").lstrip("0").lower()
         if serial in left:
-            require(
-                result.returncode == 1,
-                f"the command has not failed, although {holder.name} is left",
-            )
+            require(result.returncode == 1, f"the command has not failed, although {holder.name} is left")
             db1.run(f"etcd cert revoke {serial}")
         holder.has_ended(db1, lab[5 - number])
     lab[number].crash()
@@ -229,19 +200,11 @@ def policy(lab: Lab) -> None:
         if host is not db3:
             eventually(db3.fails, "etcdctl doctor", "--encryption-key")
     for host in (db1, db2, db3):
-        eventually(
-            host.run,
-            "ls /var/backups/etcd-daily/*.db.age && ! ls /var/backups/etcd-daily/*.db",
-        )
-    eventually(
-        db1.run,
-        f"etcdctl archive verify --archive /var/lib/etcd-archive --encryption-key {MASTER_KEY}",
-    )
+        eventually(host.run, "ls /var/backups/etcd-daily/*.db.age && ! ls /var/backups/etcd-daily/*.db")
+    eventually(db1.run, f"etcdctl archive verify --archive /var/lib/etcd-archive --encryption-key {MASTER_KEY}")
     recipient = OUTSIDE.run(f"etcdctl archive keygen {SAFE}/backup.identity").strip()
     for host in (db1, db2, db3):
-        host.run(
-            f"echo BACKUP_ENCRYPT_TO={recipient} >>/etc/etcd/backup.conf && chmod 600 /etc/etcd/backup.conf"
-        )
+        host.run(f"echo BACKUP_ENCRYPT_TO={recipient} >>/etc/etcd/backup.conf && chmod 600 /etc/etcd/backup.conf")
     back_up_on(db1, db2, db3)
     eventually(db2.ask, "put card number-of-a-card")
 
@@ -270,9 +233,7 @@ def replace_cas(lab: Lab) -> None:
     """Every client renews, and keeps the ca.crt that it was first given."""
     db1, db2, db3 = lab.three()
     shutil.move(SAFE / "root.key", db1.path(ROOT_KEY))
-    db1.run(
-        "etcd cert rotate-ca start && etcd cert issue client writer --out /root/writer --force"
-    )
+    db1.run("etcd cert rotate-ca start && etcd cert issue client writer --out /root/writer --force")
     copy(CLIENT, *db1.path("/root/writer").glob("writer.*"))
     lab.load_certificate()
     for holder in (APP, JOB):
@@ -294,15 +255,8 @@ def has_former_trust(*hosts: Machine) -> None:
 
 def archive_has_list(host: Machine) -> None:
     """The last lines of a list are its signature."""
-    signature = (
-        host.path("/etc/etcd/pki/client.crl")
-        .read_text()
-        .split("-----END")[0]
-        .splitlines()[-2]
-    )
-    attachments = host.run(
-        "etcdctl archive attachments --archive /var/lib/etcd-archive"
-    )
+    signature = host.path("/etc/etcd/pki/client.crl").read_text().split("-----END")[0].splitlines()[-2]
+    attachments = host.run("etcdctl archive attachments --archive /var/lib/etcd-archive")
     require(signature in attachments, "the archive lacks the revocation")
 
 
@@ -316,25 +270,18 @@ def total_loss(lab: Lab) -> None:
     db1.run("etcd cert revoke job")
     JOB.is_shut_out(db2, db3)
     save_backup_of(db2)
-    require(
-        b"PRIVATE KEY" not in (SAFE / "backup.db").read_bytes(),
-        "the backup has a private key",
-    )
+    require(b"PRIVATE KEY" not in (SAFE / "backup.db").read_bytes(), "the backup has a private key")
     eventually(archive_has_list, db3)
     db3.run("systemctl stop etcd-archive")
     copy(SAFE / "archive", db3.path("/var/lib/etcd-archive"))
 
     db1 = start_over(lab, "archive")
-    db1.run(
-        "etcd recover --archive /root/archive --root-key root.key --name db1 --address 10.0.0.5 --yes"
-    )
+    db1.run("etcd recover --archive /root/archive --root-key root.key --name db1 --address 10.0.0.5 --yes")
     db1.has_every_write()
     has_former_trust(db1)
 
     db1 = start_over(lab, "backup.db")
-    db1.run(
-        "etcd recover backup.db --root-key root.key --name db1 --address 10.0.0.5 --yes"
-    )
+    db1.run("etcd recover backup.db --root-key root.key --name db1 --address 10.0.0.5 --yes")
     db2 = join_new_host(lab, 2, db1)
     db3 = join_new_host(lab, 3, db2)
     lab.is_whole_again()
@@ -364,9 +311,7 @@ def play_stories(lab: Lab, stories: Iterable[Callable[[Lab], None]]) -> list[str
     power_off(*lab.three())
     FORMED.mkdir()
     copy(FORMED, CLIENT, HOLDERS, SAFE)
-    layers = {
-        number: [FORMED / f"disk{number}", *lab[number].layers] for number in (1, 2, 3)
-    }
+    layers = {number: [FORMED / f"disk{number}", *lab[number].layers] for number in (1, 2, 3)}
     for number, (disk, *_) in layers.items():
         lab.machines.pop(number).destroy(disk)
     failed = []

@@ -27,10 +27,7 @@ def host_of(lab: Lab, file: Path) -> Machine:
 
 def block_prints(host: Machine, file: Path, pattern: str) -> None:
     printed = host.play_text(file.read_text())
-    require(
-        fnmatchcase(printed.rstrip("\n"), pattern),
-        f"on {host.name}, {file.read_text()} prints: {printed}",
-    )
+    require(fnmatchcase(printed.rstrip("\n"), pattern), f"on {host.name}, {file.read_text()} prints: {printed}")
     keep_transcript(file, printed)
 
 
@@ -38,23 +35,15 @@ def block_prints(host: Machine, file: Path, pattern: str) -> None:
 def play_the_blocks(lab: Lab) -> None:
     token = ""
     for file in sorted(block("tutorial").iterdir()):
-        patterns = [
-            pattern for words, pattern in REPEATED.items() if words in file.read_text()
-        ]
+        patterns = [pattern for words, pattern in REPEATED.items() if words in file.read_text()]
         if patterns:
             eventually(block_prints, host_of(lab, file), file, patterns[0])
-        elif "etcd1." in (
-            printed := host_of(lab, file).play(f"tutorial/{file.name}", token)
-        ):
+        elif "etcd1." in (printed := host_of(lab, file).play(f"tutorial/{file.name}", token)):
             token = token_in(printed)
 
 
 def has_tutorial_keys(host: Machine) -> None:
-    for key, value in (
-        ("greeting", "hello"),
-        ("shop/currency", "EUR"),
-        ("shop/status", "open"),
-    ):
+    for key, value in (("greeting", "hello"), ("shop/currency", "EUR"), ("shop/status", "open")):
         host.holds(key, value)
 
 
@@ -64,9 +53,7 @@ def recover_lost_issuers(lab: Lab) -> None:
     db1, db2, db3 = lab.three()
     copy(db2.path("/root"), db1.path(ROOT_KEY))
     for host in lab.three():
-        host.run(
-            "systemctl stop etcd-issuer && find /etc/etcd/pki-issuer -mindepth 1 -delete"
-        )
+        host.run("systemctl stop etcd-issuer && find /etc/etcd/pki-issuer -mindepth 1 -delete")
     db2.play("recover")
     eventually(db3.run, "etcd cert renew --force")
     eventually(has_tutorial_keys, db3)
@@ -76,9 +63,7 @@ def follow_the_tutorial(lab: Lab) -> None:
     db1, db2, db3 = lab.booted(1, 2, 3)
     play_the_blocks(lab)
     pki = db2.path("/etc/shop/etcd")
-    lab.become_client(
-        pki / "ca.crt", pki / "clients/shop.crt", pki / "clients/shop.key"
-    )
+    lab.become_client(pki / "ca.crt", pki / "clients/shop.crt", pki / "clients/shop.key")
     eventually(db3.has_voters, 3)
     for host in lab.three():
         eventually(has_tutorial_keys, host)

@@ -6,16 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from hosts import WORK, eventually, power_on, require
-from lab import (
-    OUTSIDE,
-    Lab,
-    Machine,
-    block,
-    chapter,
-    is_as_before,
-    keep_transcript,
-    state_of,
-)
+from lab import OUTSIDE, Lab, Machine, block, chapter, is_as_before, keep_transcript, state_of
 from life import replace_db1
 from members import change_members
 
@@ -24,9 +15,7 @@ JOIN = block("join-prepared").read_text().strip()
 
 def prepare_cluster() -> Path:
     """On a workstation without a network. It returns the folder with the tokens."""
-    printed = OUTSIDE.run(
-        f"mkdir prepared && cd prepared && unshare --net bash -e {block('prepare')} 2>&1"
-    )
+    printed = OUTSIDE.run(f"mkdir prepared && cd prepared && unshare --net bash -e {block('prepare')} 2>&1")
     keep_transcript(block("prepare"), printed)
     (token,) = WORK.glob("prepared/*/db1.token")
     token.with_name("root.key").unlink()
@@ -46,29 +35,19 @@ def join_on_all_at_once(hosts: list[Machine], changed: str) -> None:
     with ThreadPoolExecutor(len(hosts)) as pool:
         outputs = list(pool.map(lambda host: host.run(f"{JOIN} 2>&1"), reversed(hosts)))
     for printed in reversed(outputs):
-        require(
-            f'"changed": {changed}' in printed, f"changed is not {changed}: {printed}"
-        )
+        require(f'"changed": {changed}' in printed, f"changed is not {changed}: {printed}")
         keep_transcript(block("join-prepared"), printed)
 
 
 def finds_at_most_a_slow_disk(host: Machine) -> None:
     """A stall on a busy machine counts as a slow commit, which a member remembers until it restarts."""
     result = host.attempt("etcdctl doctor")
-    is_only_slow = result.returncode == 1 and set(
-        re.findall("WARNING ([a-z-]*)", result.stdout)
-    ) == {"disk-slow"}
-    require(
-        result.returncode == 0 or is_only_slow,
-        f"on {host.name}: {result.stdout}{result.stderr}",
-    )
+    is_only_slow = result.returncode == 1 and set(re.findall("WARNING ([a-z-]*)", result.stdout)) == {"disk-slow"}
+    require(result.returncode == 0 or is_only_slow, f"on {host.name}: {result.stdout}{result.stderr}")
 
 
 def has_no_token(text: str) -> None:
-    require(
-        text and not re.search(r"etcd[0-9]\.[A-Za-z0-9_-]{20}", text),
-        "a log is empty, or has a token",
-    )
+    require(text and not re.search(r"etcd[0-9]\.[A-Za-z0-9_-]{20}", text), "a log is empty, or has a token")
 
 
 def is_set_up(*hosts: Machine) -> None:
@@ -111,10 +90,7 @@ def set_up_unattended(lab: Lab) -> None:
     join_on_all_at_once(hosts, "true")
     is_set_up(*hosts)
     spent = hosts[0].path("/root/etcd.token").stat().st_size
-    require(
-        spent < 1000 < (prepared / "db1.token").stat().st_size,
-        "the first token still has the CA keys",
-    )
+    require(spent < 1000 < (prepared / "db1.token").stat().st_size, "the first token still has the CA keys")
     lab.make_client(lab[3])
     eventually(lab[1].has_voters, 3)
     before = state_of(*hosts)

@@ -18,22 +18,8 @@ from setups import token_in
 from transition import OWN_SETTING, as_flags, is_refused, plaintext_settings
 
 INSTALLED = "/opt/etcd-v3.5.8-linux-amd64"
-DISCOVERY = (
-    f"http://{WIRE}:2379/v2/keys/discovery/6c007a14875d53d9bf0ef5a6fc0257c817f0fb83"
-)
-NUMBERS = [
-    "no",
-    "one",
-    "two",
-    "three",
-    "four",
-    "five",
-    "six",
-    "seven",
-    "eight",
-    "nine",
-    "ten",
-]
+DISCOVERY = f"http://{WIRE}:2379/v2/keys/discovery/6c007a14875d53d9bf0ef5a6fc0257c817f0fb83"
+NUMBERS = ["no", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten"]
 
 
 class Patroni:
@@ -57,13 +43,7 @@ class Patroni:
             "-",
         ]
         self.process = subprocess.Popen(
-            [
-                *isolated,
-                f"{variables['PATRONI_DIR']}/python3",
-                "-B",
-                "-u",
-                SOURCE / "tests/patroni/bystander.py",
-            ],
+            [*isolated, f"{variables['PATRONI_DIR']}/python3", "-B", "-u", SOURCE / "tests/patroni/bystander.py"],
             cwd=self.folder,
             env=variables | {"PATH": "/usr/sbin:/usr/bin", "HOME": str(self.folder)},
             stdin=subprocess.PIPE,
@@ -89,22 +69,13 @@ class Operator:
     def __init__(self) -> None:
         self.commands: list[str] = []
 
-    def play(
-        self,
-        host: Machine,
-        name: str,
-        token: str = "",
-        edit: Callable[[str], str] = str,
-    ) -> str:
+    def play(self, host: Machine, name: str, token: str = "", edit: Callable[[str], str] = str) -> str:
         self.commands += block(name).read_text().splitlines()
         return host.play(name, token, edit=edit, compared=False)
 
 
 def start_by_hand(host: Machine) -> None:
-    settings = plaintext_settings(host) | {
-        "data-dir": "/opt/etcd/data",
-        "discovery": DISCOVERY,
-    }
+    settings = plaintext_settings(host) | {"data-dir": "/opt/etcd/data", "discovery": DISCOVERY}
     del settings["initial-cluster"], settings[OWN_SETTING]
     host.spawn("etcd", f"cd {INSTALLED} && exec ./etcd {as_flags(settings)}")
 
@@ -116,25 +87,16 @@ def go_cluster_by_discovery(lab: Lab) -> None:
     url = f"http://{WIRE}:2379"
     flags = ["--enable-v2", "--listen-client-urls", url, "--advertise-client-urls", url]
     with (WORK / "discovery.log").open("w") as log:
-        service = subprocess.Popen(
-            [theirs / "etcd", *flags], cwd=WORK, env={}, stdout=log, stderr=log
-        )
+        service = subprocess.Popen([theirs / "etcd", *flags], cwd=WORK, env={}, stdout=log, stderr=log)
     lab.hosts[:] = [lab.new_host(number, LAYERS / "guest") for number in (1, 2, 3)]
-    mounts = {
-        f"/root/{name}": PROGRAMS / name for name in ("etcd", "etcdctl", "etcdutl")
-    }
+    mounts = {f"/root/{name}": PROGRAMS / name for name in ("etcd", "etcdctl", "etcdutl")}
     mounts["/srv/etcd"] = BUILT / "first"
     for host in lab.three():
-        host.nspawn_options = [
-            f"--bind-ro={source}:{inside}" for inside, source in mounts.items()
-        ]
+        host.nspawn_options = [f"--bind-ro={source}:{inside}" for inside, source in mounts.items()]
         host.path(INSTALLED).mkdir(parents=True)
         copy(host.path(INSTALLED), theirs / "etcd", theirs / "etcdctl")
     power_on(*lab.three())
-    eventually(
-        OUTSIDE.run,
-        f"curl --silent --fail --noproxy '*' -X PUT {DISCOVERY}/_config/size -d value=3",
-    )
+    eventually(OUTSIDE.run, f"curl --silent --fail --noproxy '*' -X PUT {DISCOVERY}/_config/size -d value=3")
     for host in lab.three():
         start_by_hand(host)
     lab.wait_until_whole()
@@ -157,26 +119,13 @@ def migrates(lab: Lab, patroni: Patroni) -> None:
         host.play("preflight", compared=False)
     for host in lab.three():
         # The block's last two lines stand for the member's usual command.
-        host.play(
-            "exchange-by-hand",
-            edit=lambda text: "\n".join(text.splitlines()[:-2]),
-            compared=False,
-        )
+        host.play("exchange-by-hand", edit=lambda text: "\n".join(text.splitlines()[:-2]), compared=False)
         start_by_hand(host)
     lab.wait_until_whole()
     for host in lab.three():
         printed = host.play("running-binaries", compared=False)
-        require(
-            printed.strip().endswith(f"{INSTALLED}/etcd: etcd in Rust"),
-            f"{host.name} runs {printed}",
-        )
-    eventually(
-        lambda: lab[1].play(
-            "cluster-health",
-            edit=lambda text: f"PATH=/root:$PATH\n{text}",
-            compared=False,
-        )
-    )
+        require(printed.strip().endswith(f"{INSTALLED}/etcd: etcd in Rust"), f"{host.name} runs {printed}")
+    eventually(lambda: lab[1].play("cluster-health", edit=lambda text: f"PATH=/root:$PATH\n{text}", compared=False))
     patroni.call("check")
 
 
@@ -192,11 +141,7 @@ def takes_the_members_over(lab: Lab, patroni: Patroni, operator: Operator) -> No
     db1, *others = lab.three()
     operator.play(db1, "take-over")
     for host in others:
-        printed = operator.play(
-            db1,
-            "take-over-token",
-            edit=lambda text, name=host.name: text.replace("db2", name),
-        )
+        printed = operator.play(db1, "take-over-token", edit=lambda text, name=host.name: text.replace("db2", name))
         operator.play(host, "take-over-join", token_in(printed))
     patroni.call("check")
 
@@ -208,19 +153,12 @@ def moves_patroni(lab: Lab, patroni: Patroni) -> int:
     token = token_in(lab[1].play("token-for-patroni", compared=False))
     for name, host in nodes.items():
         host.write("/etc/systemd/system/patroni.service", PATRONI_UNIT)
-        host.run(
-            "useradd --create-home postgres && systemctl daemon-reload && systemctl start patroni"
-        )
+        host.run("useradd --create-home postgres && systemctl daemon-reload && systemctl start patroni")
         host.play("patroni", token, compared=False)
         copy(patroni.folder / f"{name}-pki", host.path("/etc/patroni/etcd"))
     patroni.call("patronictl", block("patroni-pause").read_text())
     for name in nodes:
-        patroni.call(
-            "restart",
-            name,
-            block("patroni-settings").read_text(),
-            f"{patroni.folder}/{name}-pki",
-        )
+        patroni.call("restart", name, block("patroni-settings").read_text(), f"{patroni.folder}/{name}-pki")
     moved = int(time.time())
     patroni.call("patronictl", block("patroni-resume").read_text())
     patroni.call("check")
@@ -228,29 +166,20 @@ def moves_patroni(lab: Lab, patroni: Patroni) -> int:
 
 
 @chapter
-def finishes_without_a_loss(
-    lab: Lab, patroni: Patroni, operator: Operator, moved: int
-) -> None:
+def finishes_without_a_loss(lab: Lab, patroni: Patroni, operator: Operator, moved: int) -> None:
     # The command's own clock is later, so the period begins after Patroni's last use of plaintext.
     finish = f"finish --seen-within {int(time.time()) - moved}s"
-    operator.play(
-        lab[1], "transition-finish", edit=lambda text: text.replace("finish", finish)
-    )
+    operator.play(lab[1], "transition-finish", edit=lambda text: text.replace("finish", finish))
     for host in lab.three():
         is_refused(lab, host, None, 2379)
     patroni.call("check")
 
 
 def has_the_readmes_number(commands: list[str]) -> None:
-    promised = re.search(
-        r"(\w+) commands\s+\[secure ", (SOURCE / "README.md").read_text()
-    )
+    promised = re.search(r"(\w+) commands\s+\[secure ", (SOURCE / "README.md").read_text())
     require(promised, "README.md does not say how many commands secure a cluster")
     is_true = promised[1] in NUMBERS and NUMBERS.index(promised[1]) == len(commands)
-    require(
-        is_true,
-        f"README.md promises {promised[1]} commands, but the members needed these: {commands}",
-    )
+    require(is_true, f"README.md promises {promised[1]} commands, but the members needed these: {commands}")
 
 
 def secure_under_patroni(lab: Lab) -> None:

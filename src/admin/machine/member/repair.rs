@@ -51,18 +51,18 @@ impl Member<'_> {
         });
         let is_managed = self.machine.is_managed();
         let gets_new_store = matches!(repair, Repair::Rejoin { .. } | Repair::Expected { .. });
-        let (missing_dirs, obstacle) = match repair {
-            _ if is_managed && gets_new_store => self.needs_of_unit()?,
-            Repair::Rejoin { .. } => (Vec::new(), lock(&wanted)),
-            _ => (Vec::new(), None),
-        };
+        let (missing_dirs, denial) =
+            if is_managed && gets_new_store { self.needs_of_unit()? } else { Default::default() };
+        let sets_store_aside = matches!(repair, Repair::Rejoin { .. });
+        let lock = if sets_store_aside && !is_managed { lock(&wanted) } else { None };
         let mut diagnosis = Diagnosis {
             loss_of_data: self.loss_of_data(&wanted, &repair)?,
             repair,
             data_dir: wanted.member.data_dir,
             needs_administrator,
             was_alone,
-            obstacle,
+            lock,
+            denial,
             missing_dirs,
             settings: Vec::new(),
             changes_settings: false,

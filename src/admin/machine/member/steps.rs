@@ -31,6 +31,10 @@ impl Member<'_> {
             MemberStep::Redeem => self.redeem(facts)?,
             MemberStep::Register(admission) => self.register(token?, *admission, facts)?,
             MemberStep::SetFileAside(_) => self.machine.set_file_aside(self.context)?,
+            MemberStep::RequireStop => {
+                super::repair::lock(&self.wanted()?)
+                    .map_or(Ok(()), |it| Err(CommandError::Failed(it)))?;
+            }
             MemberStep::SetStoreAside => self.set_store_aside()?,
             MemberStep::WriteSettings(_) => self.write_settings()?,
             MemberStep::WriteJoiningSettings(_) => {

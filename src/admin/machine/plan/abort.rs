@@ -6,24 +6,21 @@ use crate::machine::takeover::saved::SAVED_DIR;
 pub(crate) enum AbortStep {
     /// Without the record, the package's unit could take the place of a member that has stopped.
     RecordMember,
-    /// Also notes that the files are no longer to be relied on.
+    /// Also keeps the unit from starting, until the old files are back.
     Stop,
     PutFilesBack,
     DeleteCertificates,
-    /// The member file would lead the package's unit to the data of a member that it no longer runs.
-    ForgetMembership,
     StartOldUnit,
     ForgetSavedFiles,
 }
 
 impl AbortStep {
     /// Each can be repeated.
-    pub(crate) const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 6] = [
         Self::RecordMember,
         Self::Stop,
         Self::PutFilesBack,
         Self::DeleteCertificates,
-        Self::ForgetMembership,
         Self::StartOldUnit,
         Self::ForgetSavedFiles,
     ];
@@ -38,7 +35,7 @@ impl AbortStep {
             }
             Self::StartOldUnit if had_unit => "restart the member with its old unit".to_owned(),
             Self::StartOldUnit => "stop the member".to_owned(),
-            Self::RecordMember | Self::Stop | Self::ForgetMembership | Self::ForgetSavedFiles => {
+            Self::RecordMember | Self::Stop | Self::ForgetSavedFiles => {
                 return None;
             }
         })

@@ -179,8 +179,10 @@ pub(crate) struct Diagnosis {
     pub(crate) loss_of_data: Option<String>,
     /// Whether the machine has run alone, and goes into another cluster.
     pub(crate) was_alone: bool,
-    /// The refusal for a member whose store is locked, or whose unit could not start afterwards.
-    pub(crate) obstacle: Option<String>,
+    /// As in [`Installed`].
+    pub(crate) lock: Option<String>,
+    /// The refusal for a unit that could not start afterwards.
+    pub(crate) denial: Option<String>,
     /// The directories of the store that the unit needs, and cannot create.
     pub(crate) missing_dirs: Vec<PathBuf>,
     /// A clause for each setting that changes, except the initial cluster.

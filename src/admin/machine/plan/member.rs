@@ -1,7 +1,7 @@
 //! The plans of `etcd join` and `etcd rejoin`.
 
 use super::facts::{Before, Enrolled, Installed, Loss, MemberQuestion as Ask, Membership, known};
-use super::step::{Admission, MemberStep as Do, START, setting_aside};
+use super::step::{Admission, MemberStep as Do, REQUIRE_STOP, START, setting_aside};
 use super::{Facts, Goal, Outcome, Plan, Refusal, Step, prepared, repair};
 use crate::machine::request::{Action, Request};
 use crate::machine::survey::Root;
@@ -142,8 +142,9 @@ pub(super) fn with_token(request: &Request, facts: &Facts, token: &Token) -> Out
         plan.then(Do::SetStoreAside);
     }
     // Should the join break off, a start must not bootstrap a cluster with the new certificates.
-    let is_unconfigured = !member.has_store && !member.has_file;
-    plan.then_if(way.leaves || !way.repairs || is_unconfigured, Do::WriteSettings(Vec::new()));
+    let is_known = member.has_file && facts.survey.own.past.is_some();
+    let may_bootstrap = !member.has_store && !is_known;
+    plan.then_if(way.leaves || !way.repairs || may_bootstrap, Do::WriteSettings(Vec::new()));
     plan.then_if(way.leaves, Step::ForgetMembership);
     plan.then(Do::InstallCertificates);
     plan.then(Step::Continue(Vec::new()));
@@ -177,6 +178,7 @@ fn redeem(request: &Request, facts: &Facts, token: &Token) -> Outcome<Plan> {
         rest.push(
             "move the local CA keys and data aside, if they belong to another cluster".into(),
         );
+        rest.extend(member.lock.iter().map(|_| REQUIRE_STOP.to_owned()));
         plan.harms.extend(loss.map(with_consent));
     }
     rest.extend(known(&facts.answers.settings, Ask::Settings)?.iter().cloned());

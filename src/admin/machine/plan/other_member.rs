@@ -80,11 +80,13 @@ fn doubt(survey: &Survey) -> Option<Other> {
     survey.doubts.first().cloned().map(Other::Unknown)
 }
 
-/// Whether the member would be new, or has run alone and never had a key.
+/// Whether the member has no data and no cluster to get it from, or has run alone and never had a key.
 fn serves_nothing(facts: &Facts) -> Outcome<bool> {
     let own = &facts.survey.own;
-    Ok(own.is_blank()
-        || (own.is_alone && known(&facts.answers.own_keys, Question::OwnKeys)?.is_none()))
+    if own.has_data {
+        return Ok(own.is_alone && known(&facts.answers.own_keys, Question::OwnKeys)?.is_none());
+    }
+    Ok(!own.awaits_recovery && own.past.is_none_or(|past| !past.has_others))
 }
 
 /// The indexes of the members whose clients would take the package's unit for them.

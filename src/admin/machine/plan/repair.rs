@@ -18,13 +18,16 @@ pub(super) fn add(request: &Request, facts: &Facts, plan: &mut Plan) -> Outcome<
     }
     // The operator hears of a loss before stopping anything for it.
     let is_unaccepted = found.loss_of_data.is_some() && !facts.accepted.contains(&Harm::Data);
-    if let Some(obstacle) = found.obstacle.as_ref().filter(|_| !is_unaccepted) {
+    // A dry run is how one finds out whether to stop the member.
+    let lock = found.lock.as_ref().filter(|_| !request.consent.dry_run);
+    if let Some(obstacle) = found.denial.as_ref().or(lock).filter(|_| !is_unaccepted) {
         return Err(Refusal::Failed(obstacle.clone()).into());
     }
     if restarts && found.is_active && !repair.is_checked() {
         return Err(Refusal::NoQuorum(repair.to_string()).into());
     }
     plan.harms.extend(found.loss_of_data.iter().map(|cause| (Harm::Data, cause.clone())));
+    plan.then_if(found.lock.is_some(), Do::RequireStop);
     let register = Do::Register(Admission::AfterRemoval);
     if found.needs_administrator.is_some() && !facts.has_done(register.clone()) {
         plan.then(register);

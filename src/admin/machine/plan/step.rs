@@ -8,6 +8,7 @@ use etcd_lifecycle::{Cause, Repair};
 use etcd_pki::certs::ChainLimit;
 
 pub(super) const START: &str = "enable and start etcd.service";
+pub(super) const REQUIRE_STOP: &str = "require you to stop the member before its data is moved";
 
 /// A step that holds clauses is described by them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,6 +66,8 @@ pub(crate) enum MemberStep {
     Redeem,
     Register(Admission),
     SetFileAside(PathBuf),
+    /// Fails if a member that systemd does not run has locked its store.
+    RequireStop,
     SetStoreAside,
     WriteSettings(Vec<String>),
     /// With these settings, neither a reboot nor a start by hand bootstraps a cluster.
@@ -192,6 +195,7 @@ impl MemberStep {
             Self::Redeem => format!("use the token to get certificates for {name:?} in {dir}"),
             Self::Register(_) => "have the issuer add this machine to the cluster".to_owned(),
             Self::SetFileAside(file) => setting_aside(file),
+            Self::RequireStop => REQUIRE_STOP.to_owned(),
             Self::SetStoreAside => "move this machine's existing CA keys and data aside".to_owned(),
             Self::WriteSettings(clauses)
             | Self::WriteJoiningSettings(clauses)

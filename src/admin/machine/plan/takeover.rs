@@ -21,7 +21,7 @@ pub(crate) struct Old {
 pub(crate) fn old_member(survey: &Survey) -> Option<Old> {
     let Survey { members, own, .. } = survey;
     let matching = |counts: &dyn Fn(&Found) -> bool| {
-        let counts = |index: &usize| members[*index].movable.is_some() && counts(&members[*index]);
+        let counts = |index: &usize| may_move(&members[*index]) && counts(&members[*index]);
         Vec::from_iter((0..members.len()).filter(counts))
     };
     let secured = matching(&|it| it.unit.is_some() && it.has_issuer);
@@ -44,6 +44,12 @@ pub(crate) fn old_member(survey: &Survey) -> Option<Old> {
     let was_in_other_cluster =
         own.past.is_some_and(|past| past.has_others && Some(past.member) != members[index].movable);
     (members[index].is_own || !was_in_other_cluster).then_some(Old { index, displaces_own })
+}
+
+/// A member that the operator has left unused counts again once it runs.
+fn may_move(member: &Found) -> bool {
+    let is_dismissed = member.entry.as_ref().is_some_and(|entry| entry.is_dismissed);
+    member.movable.is_some() && (member.is_own || member.process.is_some() || !is_dismissed)
 }
 
 /// `None` if the command is about something else than an old member.

@@ -14,9 +14,12 @@ use crate::error::CommandError;
 use crate::machine::systemctl::{self, run};
 use crate::machine::write_keeping_access;
 use etcd_base::files::parent;
+use etcd_base::types::pki_files::DEFAULT_DIR;
 use etcd_base::types::shell::{shell_path, shell_word};
+use etcd_installation::Installation;
 use etcd_pki::certs::{
-    CertError, New, make_dir, read_json, remove_file, remove_tree, rename, write_all, write_json,
+    CertError, Layout, New, make_dir, read_json, remove_file, remove_tree, rename, write_all,
+    write_json,
 };
 use etcd_pki::issuer::Token;
 
@@ -145,7 +148,7 @@ fn retire(unit: &str) -> Result<(), CommandError> {
 }
 
 /// A failed assertion fails the start, and puts the path of the explanation into the journal.
-fn block_ours(command: Unfinished) -> Result<(), CommandError> {
+pub(crate) fn block_ours(command: Unfinished) -> Result<(), CommandError> {
     let path = drop_in(OURS, BLOCKER);
     let text = format!("{}[Unit]\nAssertPathExists=!{}\n", command.comment(), path.display());
     write_drop_in(OURS, BLOCKER, &text)?;
@@ -226,7 +229,7 @@ impl Saved {
         unblock(OURS)
     }
 
-    pub(crate) fn set_switched(&mut self, is_switched: bool) -> Result<(), CommandError> {
+    fn set_switched(&mut self, is_switched: bool) -> Result<(), CommandError> {
         self.is_switched = is_switched;
         Ok(write_json(&record(SAVED_DIR.as_ref()), self, None)?)
     }
@@ -242,6 +245,12 @@ impl Saved {
         self.files.iter().try_for_each(|file| copy(&copy_in(SAVED_DIR.as_ref(), file), file))?;
         if let Some(unit) = self.unit.as_deref().filter(|_| self.was_enabled) {
             run("systemctl", &["enable", unit])?;
+        }
+        // The member file would lead the package's unit to the data of a member that it no longer runs.
+        let has_packaged_unit = self.unit.as_deref() == Some(OURS)
+            && Installation::of_service(None).ok().flatten().is_some_and(|it| it.is_packaged());
+        if !has_packaged_unit {
+            remove_file(&Layout::of(DEFAULT_DIR.as_ref()).member_file())?;
         }
         self.other_unit().into_iter().chain([OURS]).try_for_each(unblock)
     }

@@ -9,20 +9,19 @@ use crate::commands::args::Args;
 use crate::error::CommandError;
 use crate::machine::plan::abort::AbortStep;
 use crate::machine::survey::record::{self, Entry};
+use crate::machine::systemctl;
 use crate::machine::takeover::old_member::{has_expired, loss_by_restarting};
 use crate::machine::takeover::old_ways::delete_certificates;
 use crate::machine::takeover::overview::Overview;
-use crate::machine::takeover::saved::{Saved, Unfinished};
+use crate::machine::takeover::saved::{Saved, Unfinished, block_ours};
 use crate::machine::takeover::turn::Turn;
 use crate::machine::voters::Voters;
-use crate::machine::{service, systemctl};
 use crate::report::Report;
 use etcd_base::types::transition::Transition;
 use etcd_cluster::startup::stored_identity;
 use etcd_command::guard::{Harm, Plan};
 use etcd_config::{Config, OldWays};
 use etcd_net::transport::OldCopy;
-use etcd_pki::certs::remove_file;
 
 const START_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
@@ -58,19 +57,13 @@ pub(super) fn run(args: &Args, context: &Context) -> Result<Report, CommandError
                 record::add(Entry { unit: saved.unit.clone(), ..entry })?;
             }
             AbortStep::Stop => {
-                saved.set_switched(false)?;
+                block_ours(Unfinished::ABORT)?;
                 systemctl::stop_with_helpers()?;
                 // Ending the turn needs a certificate, and the others now see that the member is down.
                 drop(turn.take());
             }
             AbortStep::PutFilesBack => saved.restore(Unfinished::ABORT)?,
             AbortStep::DeleteCertificates => delete_certificates(&layout)?,
-            AbortStep::ForgetMembership => {
-                let is_ours = saved.unit.is_some() && saved.other_unit().is_none();
-                if !is_ours || !service(context)?.is_some_and(|it| it.is_packaged()) {
-                    remove_file(&layout.member_file())?;
-                }
-            }
             AbortStep::StartOldUnit => {
                 let Some(unit) = &saved.unit else { continue };
                 systemctl::run("systemctl", &["start", "--no-block", unit])?;

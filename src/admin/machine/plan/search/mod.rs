@@ -43,8 +43,10 @@ impl Graph {
     /// The moves that lead to `world`, for a failure's message.
     fn story(&self, world: World) -> String {
         match self.states[&world] {
-            None => format!("{world:?}"),
-            Some((before, taken)) => format!("{}\n  {taken:?}\n{world:?}", self.story(before)),
+            None => describe(world),
+            Some((before, taken)) => {
+                format!("{}\n  {taken:?}\n{}", self.story(before), describe(world))
+            }
         }
     }
 
@@ -69,4 +71,11 @@ impl Graph {
             }
         }
     }
+}
+
+/// The fields that differ from those of a new machine.
+fn describe(world: World) -> String {
+    let [new, this] = [World::default(), world].map(|it| format!("{it:#?}"));
+    let changed = this.lines().zip(new.lines()).filter(|(this, new)| this != new);
+    Vec::from_iter(changed.map(|(line, _)| line.trim())).join(" ")
 }

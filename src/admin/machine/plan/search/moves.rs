@@ -96,11 +96,12 @@ impl Move {
         let init =
             Command { verb: Verb::Init, force: false, names_data_dir: true, accepts_loss: false };
         let mut phrases = vec![
-            ("`systemctl start etcd3.service`", Self::StartOld),
+            (" start etcd3.service`", Self::StartOld),
             ("`cd /opt && ", Self::StartOld),
-            ("`systemctl disable --now etcd3.service`", Self::StopOld),
+            (" disable --now etcd3.service`", Self::StopOld),
             ("stop that process", Self::StopOld),
-            ("`systemctl disable --now etcd.service`", Self::Disable),
+            (" disable --now etcd.service`", Self::Disable),
+            ("To keep serving", Self::Enable),
             ("`etcd init`", Self::run(Verb::Init)),
             ("`etcd init --now --data-dir ", Self::Run(init)),
             ("`etcd join`", Self::run(Verb::Join)),
@@ -165,6 +166,7 @@ fn put_files_back(world: &mut World) {
     if world.is_taken_over() {
         world.settings = Settings::Default;
     }
+    world.member_file = MemberFile::None;
     (world.saved, world.is_blocked, world.is_enabled) = (Saved::Copied, false, false);
 }
 
@@ -176,10 +178,9 @@ fn remove_certificates(world: &mut World) {
 fn abort(step: AbortStep, world: &mut World) {
     match step {
         AbortStep::RecordMember => world.record = world.record.max(Record::Kept),
-        AbortStep::Stop => (world.saved, world.runs) = (Saved::Copied, false),
+        AbortStep::Stop => (world.is_blocked, world.runs) = (true, false),
         AbortStep::PutFilesBack => put_files_back(world),
         AbortStep::DeleteCertificates => remove_certificates(world),
-        AbortStep::ForgetMembership => world.member_file = MemberFile::None,
         AbortStep::StartOldUnit => world.old_runs |= world.old == Old::Unit,
         AbortStep::ForgetSavedFiles => world.saved = Saved::None,
     }
@@ -406,7 +407,8 @@ fn answer_of_member(
         }
         MemberQuestion::Original => answers.original = Some(None),
         MemberQuestion::Loss => {
-            let vote = is_member.then(|| (Harm::Quorum, "the member votes".to_owned()));
+            let vote = is_member
+                .then(|| (Harm::Quorum, "the member votes. To keep serving, leave it.".to_owned()));
             let loss = vote.or(world.own_keys().map(|keys| (Harm::Data, keys)));
             let loss =
                 loss.map(|(harm, explanation)| Loss { harm, is_live: is_member, explanation });
@@ -416,7 +418,8 @@ fn answer_of_member(
         MemberQuestion::Prepared => answers.prepared = Some(Prepared { is_first: false }),
         MemberQuestion::Plaintext(_) => answers.plaintext = Some(None),
         MemberQuestion::Diagnosis => {
-            let can_call = world.ca == Ca::Cluster && world.settings == Settings::Joining;
+            let knows_others = world.settings == Settings::Joining || answers.enrolled.is_some();
+            let can_call = world.ca == Ca::Cluster && knows_others;
             let contact = Contact { url: Url::https("other", 2380), cluster: 1, history: None };
             let repair = match (world.has_store(), can_call) {
                 (true, _) if world.ca != Ca::None => Repair::Nothing,
@@ -431,7 +434,8 @@ fn answer_of_member(
                 needs_administrator: None,
                 loss_of_data: None,
                 was_alone: false,
-                obstacle: None,
+                lock: None,
+                denial: None,
                 missing_dirs: Vec::new(),
                 settings: Vec::new(),
                 changes_settings: false,

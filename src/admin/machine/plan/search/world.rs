@@ -186,6 +186,8 @@ impl World {
         if self.is_taken_over() || !(is_seen || self.record != Record::None) {
             return None;
         }
+        let entry =
+            Entry { before: "cd /opt && ".into(), program: "etcd".into(), ..Entry::default() };
         let is_dismissed = self.record == Record::Dismissed;
         Some(Found {
             name: NAME.to_owned(),
@@ -193,7 +195,7 @@ impl World {
             unit: (self.old == Old::Unit).then(|| "etcd3.service".to_owned()),
             process: (is_seen && self.old_runs).then_some(2),
             installation: is_seen.then(Installation::unknown),
-            entry: Some(Entry { before: "cd /opt && ".into(), is_dismissed, ..Entry::default() }),
+            entry: Some(Entry { is_dismissed, ..entry }),
             has_served: true,
             has_wanted_port: true,
             movable: (is_seen && self.old != Old::Supervisor).then_some(OLD_ID),
@@ -202,7 +204,8 @@ impl World {
     }
 
     pub(super) fn own_keys(self) -> Option<String> {
-        (self.store == Store::Keys).then(|| "the store has keys".to_owned())
+        (self.store == Store::Keys)
+            .then(|| "it has keys. To keep serving them, leave it.".to_owned())
     }
 
     /// Fails with what the journal would advise.
@@ -222,11 +225,12 @@ impl World {
         if self.is_taken_over() {
             return self.serve_old();
         }
+        let is_empty = matches!(self.store, Store::None | Store::Unused);
         if self.store == Store::None {
             self.create_store()?;
         }
         let is_in_place_of_old = self.record != Record::None && !self.wants_separate;
-        self.has_hidden_data |= is_in_place_of_old && self.store != Store::Keys;
+        self.has_hidden_data |= is_in_place_of_old && is_empty;
         if self.old_runs {
             return Err("the address is in use; stop that process".to_owned());
         }
