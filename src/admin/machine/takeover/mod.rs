@@ -24,7 +24,9 @@ use crate::report::Report;
 use carried::Carried;
 use certificates::Link;
 use etcd_cluster::startup;
+use etcd_config::near_quota_file;
 use etcd_installation::{CertTask, Installation};
+use etcd_pki::certs::remove_file;
 use etcd_pki::issuer::Role;
 use old_member::{OldMember, Others, has_expired, loss_by_restarting};
 use old_ways::OldTls;
@@ -136,8 +138,13 @@ impl<'a> Takeover<'a> {
     }
 
     pub(super) fn record_old_ways(&self, report: &mut Report) -> Result<(), CommandError> {
+        let layout = self.request.layout();
         report.enrolled(&self.old.config.member.name, Role::Member);
-        old_ways::record(&self.old, &self.others, &self.tls, &self.request.layout(), self.context)
+        // A first start of the package's unit has made the file for another cluster.
+        if !self.old.config.compaction.near_quota {
+            remove_file(&near_quota_file(layout.dir()))?;
+        }
+        old_ways::record(&self.old, &self.others, &self.tls, &layout, self.context)
     }
 
     pub(super) fn save_files(&self) -> Result<(), CommandError> {

@@ -1,6 +1,6 @@
 //! What `etcd init` and `etcd join` would find on this machine, and the findings about that.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use tokio::time::Instant;
 
@@ -8,6 +8,7 @@ use super::blocking;
 use crate::session::Environment;
 use etcd_admin::checklist::{Finding, Severity};
 use etcd_admin::{Found, Stopped, Survey, Unfinished};
+use etcd_base::files::parent;
 use etcd_base::types::pki_files::DEFAULT_DIR;
 use etcd_base::types::shell::shell_path;
 use etcd_installation::{Advice, CertTask, Installation};
@@ -37,9 +38,9 @@ pub(super) async fn read(
 }
 
 impl ThisMachine {
-    /// Empty without the package's directory.
+    /// Empty on a machine without `/etc/etcd`.
     fn survey(environment: &Environment) -> Self {
-        if !Path::new(DEFAULT_DIR).exists() {
+        if !parent(DEFAULT_DIR.as_ref()).exists() {
             return Self::default();
         }
         let unit_path = environment.clone().into_iter().filter(|it| it.0 == "SYSTEMD_UNIT_PATH");
