@@ -209,6 +209,8 @@ UNIT
   eventually unit_is tutorial ActiveState active
   systemctl stop tutorial.socket tutorial
   ok "a socket starts it, and the client that came first is answered"
+  # While this member has data, the package's unit creates no store.
+  rm -r /default.etcd
 }
 
 # One of three, and nobody else there: more time than the unit gives, as long as it says what it waits for.

@@ -128,6 +128,7 @@ ln -s etcd.service /etc/systemd/system/etcd2.service
 serve go/etcd --data-dir /var/lib/etcd/db2
 etcdctl put k v
 all_refuse 'etcd.service starts with the data in /var/lib/etcd/db2'
+says 'It is a member of the Go etcd'
 stop
 serve etcd --data-dir /var/lib/etcd/db2
 all_refuse 'etcd.service starts with the data in /var/lib/etcd/db2'

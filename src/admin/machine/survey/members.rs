@@ -8,8 +8,9 @@ use crate::machine::takeover::old_member::OldMember;
 use etcd_cluster::startup::{MemberData, stored_identity};
 use etcd_config::Config;
 use etcd_installation::Installation;
+use etcd_lifecycle::Contents;
 use etcd_pki::certs::Layout;
-use etcd_storage::datadir::is_same;
+use etcd_storage::datadir::{inspect, is_same};
 
 /// The parents that do not start a server again after it has ended.
 const SHELLS: [&str; 8] = ["bash", "dash", "fish", "sh", "su", "sudo", "systemd", "zsh"];
@@ -39,6 +40,7 @@ pub struct Found {
     pub(crate) has_wanted_dir: bool,
     pub(crate) has_wanted_port: bool,
     pub(crate) has_issuer: bool,
+    pub(crate) has_go_data: bool,
     /// Its ID, if etcd in Rust could run it under the package's unit.
     pub(crate) movable: Option<u64>,
     /// Why the daemon refuses its settings.
@@ -114,6 +116,7 @@ impl Search<'_> {
         found.unit = server.unit().map(|unit| unit.service.name());
         found.process = server.process();
         found.has_issuer = server.has_issuer();
+        found.has_go_data = matches!(inspect(dir, None), Ok(Contents::GoEtcd));
         found.is_own |=
             found.has_wanted_dir && server.pki_dir().as_deref() == Some(self.layout.dir());
         let has_client_port =
