@@ -16,7 +16,7 @@ impl Survey {
         self.refusal_to_start()?.map_or(Ok(()), refused)
     }
 
-    /// The member for which [`Self::check_start`] fails.
+    /// The member for which `check_start` fails.
     pub fn hidden_member(&self) -> Option<&Found> {
         let Ok(Some(Refusal::Hidden(index))) = self.refusal_to_start() else { return None };
         self.members.get(index)

@@ -180,7 +180,7 @@ impl Survey {
         &self.own.separate_dir
     }
 
-    /// Like [`Self::for_package`], for the tools that only look.
+    /// Like `for_package`, for the tools that only look.
     pub fn of_this_machine(env: &[(String, String)]) -> Result<Self, String> {
         let context = Context { now: etcd_base::types::clock::unix_time(), env: env.to_vec() };
         Self::for_package(Sight::Whole, &context).map_err(|error| error.message())
