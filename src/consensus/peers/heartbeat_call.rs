@@ -40,35 +40,65 @@ struct Open {
     lineage: HeaderMap,
 }
 
-impl HeartbeatCall {
-    /// Sends a heartbeat and returns its response. `lineage` is what a new call would say about this
-    /// member; the follower learns of a change with this heartbeat.
-    ///
-    /// If this is cancelled, the call ends, so that a late response never counts for a later heartbeat.
-    pub(super) async fn send(
-        &mut self,
+impl Open {
+    async fn begin(
         mut client: RaftClient<PeerChannel>,
         lineage: HeaderMap,
         heartbeat: AppendRequest,
-    ) -> Result<Option<AppendAnswer>, Status> {
-        let now = Instant::now();
-        // If the open call has ended, a new one either works or has the reason.
-        if let Some(mut open) = self.0.take()
-            && now - open.since < MAX_AGE
-            && open.lineage == lineage
-            && open.requests.try_send(heartbeat.clone()).is_ok()
-            && let Ok(Some(response)) = open.responses.message().await
-        {
-            self.0 = Some(open);
-            return Ok(Some(response));
-        }
+    ) -> Result<(Self, Option<AppendAnswer>), Status> {
+        let since = Instant::now();
         let (requests, later) = mpsc::channel(1);
         let mut request =
             Request::new(tokio_stream::once(heartbeat).chain(ReceiverStream::new(later)));
         mark(request.metadata_mut());
         let mut responses = client.append(request).await?.into_inner();
         let response = responses.message().await?;
-        self.0 = Some(Open { requests, responses, since: now, lineage });
+        Ok((Self { requests, responses, since, lineage }, response))
+    }
+
+    /// `None` if the call has ended.
+    async fn send(&mut self, heartbeat: AppendRequest) -> Option<AppendAnswer> {
+        self.requests.try_send(heartbeat).ok()?;
+        self.responses.message().await.ok()?
+    }
+}
+
+impl HeartbeatCall {
+    /// Sends a heartbeat and returns its response. `lineage` is what a new call would say about this
+    /// member; the follower learns of a change with this heartbeat.
+    ///
+    /// The new connection may be silent while the old one works. So an old call is used again if its
+    /// replacement has not responded within `patience`.
+    ///
+    /// If this is cancelled, the call ends, so that a late response never counts for a later heartbeat.
+    pub(super) async fn send(
+        &mut self,
+        client: RaftClient<PeerChannel>,
+        lineage: HeaderMap,
+        heartbeat: AppendRequest,
+        patience: Duration,
+    ) -> Result<Option<AppendAnswer>, Status> {
+        let mut open = self.0.take().filter(|open| open.lineage == lineage);
+        // If the open call has ended, a new one either works or has the reason.
+        if let Some(mut young) = open.take_if(|open| open.since.elapsed() < MAX_AGE)
+            && let Some(response) = young.send(heartbeat.clone()).await
+        {
+            self.0 = Some(young);
+            return Ok(Some(response));
+        }
+        let by_new_call = Open::begin(client, lineage, heartbeat.clone());
+        let by_old_call = async {
+            let mut old = open?;
+            tokio::time::sleep(patience).await;
+            let response = old.send(heartbeat).await?;
+            Some((Open { since: Instant::now(), ..old }, Some(response)))
+        };
+        let (open, response) = tokio::select! {
+            biased;
+            begun = by_new_call => begun?,
+            Some(kept) = by_old_call => kept,
+        };
+        self.0 = Some(open);
         Ok(response)
     }
 }

@@ -362,7 +362,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             history.add_lineage(target, &mut lineage);
         }
         let mut call = std::mem::take(&mut self.call);
-        let sent = call.send(client, lineage.into_headers(), request);
+        let sent = call.send(client, lineage.into_headers(), request, option.hard_ttl() / 4);
         let reply = self.within(RPCTypes::AppendEntries, option.hard_ttl(), sent).await?;
         self.call = call;
         let reply = reply.ok_or_else(|| self.unreachable("no response to an append"))?;
