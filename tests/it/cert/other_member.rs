@@ -122,6 +122,11 @@ serve service
 fn no_empty_store_starts_beside_a_converted_one() {
     let script = r#"
 mkdir go; mv go-etcd go/etcd
+serve go/etcd --data-dir $top/data --wal-dir $top/wal
+refuses 'It is a member of the Go etcd' etcd init
+stop
+rm -r data wal
+
 printf '[Service]\nEnvironment=ETCD_DATA_DIR=/var/lib/etcd/db2\nExecStart=/usr/bin/etcd $DAEMON_ARGS\n' \
   > /etc/systemd/system/etcd.service
 ln -s etcd.service /etc/systemd/system/etcd2.service

@@ -101,7 +101,6 @@ impl Refusal {
 }
 
 const HAS: &str = "this machine already has a member";
-const MIGRATION: &str = "/usr/share/doc/etcd/docs/migrate/from-etcd.md";
 
 fn other_member(other: &Other, request: &Request, survey: &Survey) -> String {
     let member = if let Other::Member(index) = other { survey.members.get(*index) } else { None };
@@ -140,10 +139,11 @@ fn other_member(other: &Other, request: &Request, survey: &Survey) -> String {
             CertTask::Join.without_dir()
         ),
         Some(error) => format!("etcd in Rust refuses that member's settings ({error})"),
-        None if member.is_some_and(|member| member.has_go_data) => format!(
-            "It is a member of the Go etcd: run `etcd preflight`, and replace its program first, as \
-             {MIGRATION} describes"
-        ),
+        None if member.is_some_and(|member| member.has_go_data) => {
+            "It is a member of the Go etcd, so first migrate it, as the manual describes in \
+             docs/migrate/from-etcd.md"
+                .to_owned()
+        }
         None => "It takes over only a member of etcd in Rust that systemd or a shell starts \
                  directly, and that has no certificate issuer yet"
             .to_owned(),
@@ -175,7 +175,7 @@ fn hidden(member: &Found, request: &Request, survey: &Survey) -> String {
     let start = member.process.is_none().then(|| {
         let command = member.stopped().map(|stopped| format!(": {}", how_to_start(&stopped)));
         format!(
-            "To keep its data, {}start it with its old unit or command line, unless it runs{}. ",
+            "If that member has stopped, {}start it with its old unit or command line{}. ",
             stop.unwrap_or_default(),
             command.unwrap_or_default()
         )
@@ -189,7 +189,7 @@ fn hidden(member: &Found, request: &Request, survey: &Survey) -> String {
     };
     format!(
         "{HAS}, {}, with the data in {}. etcd.service would serve an empty store in its place, so \
-         nothing was changed. {start}While that member runs etcd in Rust, `{}` or `{}` takes it over. \
+         nothing was changed. {start}While it runs etcd in Rust, `{}` or `{}` takes it over. \
          To set up a separate member without that data, {separate}--data-dir {}`",
         member.name,
         member.data_dir.display(),

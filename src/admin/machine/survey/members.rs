@@ -116,7 +116,8 @@ impl Search<'_> {
         found.unit = server.unit().map(|unit| unit.service.name());
         found.process = server.process();
         found.has_issuer = server.has_issuer();
-        found.has_go_data = matches!(inspect(dir, None), Ok(Contents::GoEtcd));
+        let contents = inspect(dir, config.member.wal_dir.as_deref());
+        found.has_go_data = matches!(contents, Ok(Contents::GoEtcd));
         found.is_own |=
             found.has_wanted_dir && server.pki_dir().as_deref() == Some(self.layout.dir());
         let has_client_port =
